@@ -61,3 +61,11 @@ func RowFingerprint(t *schema.Table, row Row) uint64 {
 	key, _ := row.Key(t)
 	return KeyFingerprint(t, key)
 }
+
+// RecordedFingerprint is like Fingerprint, for a field of an undo record, which stores a YEAR as a date.
+func RecordedFingerprint(t *schema.Table, f Field) uint64 {
+	if c, _ := t.Column(f.Name); baseType(c.DatabaseType) == "year" {
+		return Fingerprint(yearValue(f.Value))
+	}
+	return Fingerprint(f.Value)
+}

@@ -61,19 +61,27 @@ func TestPreset2GivesThePlainResultWithoutLocks(t *testing.T) {
 	})
 }
 
+const (
+	updateAccount = "UPDATE account SET n = 7 WHERE id = 3"
+	deleteAccount = "DELETE FROM account WHERE id = 3"
+	insertAccount = "INSERT INTO account VALUES (6, 6, 2, 7, 0)"
+)
+
+// undecidedReads lists a change, a query that it affects, and the query's result after the change is rolled back.
+var undecidedReads = [][3]string{
+	{updateAccount, "SELECT n FROM account WHERE id = 3", "300"},
+	{updateAccount, "SELECT n FROM account WHERE code = 3 AND n > 7", "300"},
+	{updateAccount, "SELECT (SELECT SUM(n) FROM account WHERE owner = 2)", "300"},
+	{updateAccount, "SELECT n FROM owner JOIN account ON owner = owner.id WHERE name = 'bob'", "300"},
+	{deleteAccount, "SELECT n FROM account WHERE id = 3", "300"},
+	{deleteAccount, "SELECT count(*) FROM account WHERE code = 3", "1"},
+	{insertAccount, "SELECT n FROM account WHERE owner = 2", "300"},
+}
+
 func TestPreset2ReturnsNoValueThatIsRolledBack(t *testing.T) {
-	const update, remove, insert = "UPDATE account SET n = 7 WHERE id = 3", "DELETE FROM account WHERE id = 3", "INSERT INTO account VALUES (6, 6, 2, 7, 0)"
 	inEachBank(t, func(t *testing.T, b *bank) {
 		w := b.usePreset2(t)
-		for _, c := range [][3]string{
-			{update, "SELECT n FROM account WHERE id = 3", "300"},
-			{update, "SELECT n FROM account WHERE code = 3 AND n > 7", "300"},
-			{update, "SELECT (SELECT SUM(n) FROM account WHERE owner = 2)", "300"},
-			{update, "SELECT n FROM owner JOIN account ON owner = owner.id WHERE name = 'bob'", "300"},
-			{remove, "SELECT n FROM account WHERE id = 3", "300"},
-			{remove, "SELECT count(*) FROM account WHERE code = 3", "1"},
-			{insert, "SELECT n FROM account WHERE owner = 2", "300"},
-		} {
+		for _, c := range undecidedReads {
 			for way, query := range b.writableWays(t, c[1]) {
 				holder := b.hold(t, c[0])
 				reader, end := b.begin(t)

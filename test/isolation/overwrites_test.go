@@ -140,14 +140,7 @@ func (b *bank) waysToWrite(t *testing.T) map[string]func(ctx context.Context, st
 	db := b.replica(t)
 	ways := map[string]func(context.Context, string) error{
 		"local transaction": func(ctx context.Context, statements string) error { return inLocalTx(statements)(ctx, db) },
-		"autocommit": func(ctx context.Context, statements string) error {
-			for statement := range strings.SplitSeq(statements, ";") {
-				if _, err := db.ExecContext(ctx, statement); err != nil {
-					return err
-				}
-			}
-			return nil
-		},
+		"autocommit":        func(ctx context.Context, statements string) error { return inAutocommit(statements)(ctx, db) },
 	}
 	if b.driver != "pgx" {
 		return ways

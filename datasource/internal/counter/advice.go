@@ -24,7 +24,7 @@ func Advice(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Val
 	declared.Counters = slices.Clone(t.Counters)
 	declared.Rising = slices.Clone(t.Rising)
 	for _, d := range st.Deltas {
-		if isCounter(&declared, d.Column) {
+		if IsCounter(&declared, d.Column) {
 			continue
 		}
 		change, err := signedAmount(d, valueText)

@@ -25,7 +25,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 	switch {
 	case t.Unshared != "":
 		return t.Unshared
-	case !slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return isCounter(t, d.Column) }):
+	case !slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return IsCounter(t, d.Column) }):
 		return "it is not of the form UPDATE table SET counter = counter - amount, or + amount for one declared up"
 	case st.Limit.SQL != "" && st.OrderBy.SQL != "":
 		return "its ORDER BY and LIMIT may choose rows by pending debits"
@@ -38,7 +38,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 			continue
 		}
 		hasDelta := len(deltas) > 0 && strings.EqualFold(deltas[0].Column, column)
-		if !isCounter(t, column) || !hasDelta {
+		if !IsCounter(t, column) || !hasDelta {
 			return "it also assigns " + column
 		}
 		amount, err := signedAmount(deltas[0], valueText)
@@ -61,7 +61,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 			if isDeclaredUp(t, name) {
 				return "its WHERE tests " + name + " for more than an upper bound"
 			}
-			if isCounter(t, name) || IsTimestamp(t, name) {
+			if IsCounter(t, name) || IsTimestamp(t, name) {
 				return "its WHERE tests " + name + " for more than a lower bound"
 			}
 		}
@@ -73,7 +73,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 // another transaction's debit keeps such a change.
 func OnlyMoves(t *schema.Table, st *sqlparse.Statement) bool {
 	moves := func(column string) bool {
-		return isCounter(t, column) && slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return strings.EqualFold(d.Column, column) })
+		return IsCounter(t, column) && slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return strings.EqualFold(d.Column, column) })
 	}
 	assignsOther := func(column string) bool { return !moves(column) && !IsTimestamp(t, column) }
 	return t.Unshared == "" && slices.ContainsFunc(st.Set, moves) && !slices.ContainsFunc(st.Set, assignsOther)
@@ -93,7 +93,7 @@ func signedAmount(d sqlparse.Delta, valueText func(sqlparse.Value) string) (floa
 // not wait for them.
 func Threshold(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Value) string) bool {
 	hasCounter := func(names []string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return isCounter(t, name) })
+		return slices.ContainsFunc(names, func(name string) bool { return IsCounter(t, name) })
 	}
 	limits := 0     // conditions that test whether a counter has reached a limit
 	otherTests := 0 // conditions that test a counter in any other way
@@ -109,7 +109,7 @@ func Threshold(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.
 
 	// For a falling counter, n = 0 is a limit too. The loop above has counted it among the other tests.
 	for _, e := range st.Equalities {
-		falls := isCounter(t, e.Column) && !isDeclaredUp(t, e.Column)
+		falls := IsCounter(t, e.Column) && !isDeclaredUp(t, e.Column)
 		if falls && len(e.Values) == 1 && valueText(e.Values[0]) == "0" {
 			limits++
 			otherTests--
@@ -135,7 +135,8 @@ func isDeclaredUp(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Rising, func(name string) bool { return strings.EqualFold(name, column) })
 }
 
-func isCounter(t *schema.Table, column string) bool {
+// IsCounter reports whether a column of the table is declared as a counter.
+func IsCounter(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Counters, func(name string) bool { return strings.EqualFold(name, column) })
 }
 
@@ -143,7 +144,7 @@ func isCounter(t *schema.Table, column string) bool {
 // such columns too.
 func IsTimestamp(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
-	if !found || isCounter(t, column) || t.IsUnique(column) {
+	if !found || IsCounter(t, column) || t.IsUnique(column) {
 		return false
 	}
 	if c.OnUpdate || c.Stamped || rowdiff.IsUpdateTime(column) {

@@ -65,7 +65,7 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 // reports false unless both values are exact numbers.
 func isDebited(t *schema.Table, column string, before, after any) bool {
 	amount, exact := difference(before, after)
-	if !isCounter(t, column) || !exact {
+	if !IsCounter(t, column) || !exact {
 		return false
 	}
 	if isDeclaredUp(t, column) {

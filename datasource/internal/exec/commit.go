@@ -107,6 +107,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 			// need not request them again.
 			t.locks.NoteHeld(lockkey.Exclusive(t.journal.Locks.String()))
 		}
+		t.locks.NoteCommitted()
 		// Phase two should now find this undo record.
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil

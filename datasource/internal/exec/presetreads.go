@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
@@ -32,17 +33,15 @@ import (
 // query, which identify the rows that it has read. A transaction is "restartable"
 // while the application has seen no result from it, so that AT can roll it back and
 // begin it again unnoticed.
-
-// maxReadBranches limits the branches that one global transaction registers for locking reads. The coordinator limits
-// the total number of branches, and most of them should remain available for writes.
-const maxReadBranches = 1000
+//
+// If the coordinator does not track reads, a query under preset 2 begins by locking its rows. After an obstacle it
+// continues as above, with a check that relies on global locks alone; see answer.Query.Untracked.
 
 // Obstacles that make a query run unprotected. Their texts appear in the warning.
 var (
 	errSeveralQueries = errors.New("it is one of several queries in a text")
 	errReadOnlyLocks  = errors.New("its local transaction is read-only, and reads from a snapshot or calls a function with side effects")
 	errSkipsRows      = errors.New("a subquery has SKIP LOCKED, so other transactions are meant to take the rest of its rows")
-	errTooManyQueries = fmt.Errorf("%d queries of its global transaction have locked rows already", maxReadBranches)
 )
 
 // presetCanProtect reports whether a preset can protect a query for which mustLockReads has returned true. obstacle is the error from
@@ -84,7 +83,8 @@ func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err e
 	harmless := st.Reads.Lock == "" && !st.ChangesSession && !effects.SideEffects
 	call.MayRunTwice = harmless && !effects.Random
 	call.TracksReads, err = c.tracksReads(ctx)
-	call.ChecksReads = call.TracksReads && harmless && st.Kind == sqlparse.Read && !st.NestedLock
+	call.Plain = harmless && st.Kind == sqlparse.Read && !st.NestedLock
+	call.ChecksReads = call.TracksReads && call.Plain
 	if call.ChecksReads && st.Reads.CountsAllRows() { // a check would wait for every writer of the table
 		call.LocksReads = false
 	}
@@ -138,21 +138,36 @@ type presetRead struct {
 	// unproven is true if the check could not prove that the result is committed. The query must not fall back to an
 	// unprotected run then, because that could return a value that was rolled back.
 	unproven bool
+	// wantsValues is true while the query selects hidden copies of its values, and not only its keys.
+	wantsValues bool
 	// restarted is true if the previous attempt did nothing but restart the transaction.
 	restarted bool
 	// obstacle is the reason why the statement runs unprotected, or nil.
 	obstacle error
+	// valuesObstacle is the obstacle that has cleared wantsValues, or nil.
+	valuesObstacle error
 	// staleAttempt is the attempt that met an obstacle, if a migration could explain that obstacle. Its cached tables
 	// may need reloading.
 	staleAttempt *attempt.Attempt
 }
 
 func (t *Tx) newPresetRead(call strategy.Call) *presetRead {
-	if !call.ChecksReads {
-		return new(presetRead)
+	st := call.Request.Parsed
+	p := &presetRead{wantsValues: t.conn.source.CommittedReads && !plan.Writes(st) && st.Reads.Lock == ""}
+	if call.ChecksReads {
+		p.query = t.newQuery(call)
 	}
+	return p
+}
+
+func (t *Tx) newQuery(call strategy.Call) *answer.Query {
 	long := t.conn.source.oversizedQueries.has(call.Request.Parsed.Reads.Summary)
-	return &presetRead{query: &answer.Query{Checker: &t.answers, ReadOnly: t.options.ReadOnly, Long: long}}
+	return &answer.Query{Checker: &t.answers, ReadOnly: t.options.ReadOnly, Untracked: !call.TracksReads, Long: long}
+}
+
+// hasCheckLeft reports whether the statement can still be tried as an answer.Query.
+func (p *presetRead) hasCheckLeft(call strategy.Call) bool {
+	return call.Plain && p.query == nil && p.wantsValues
 }
 
 func (p *presetRead) close() {
@@ -183,22 +198,29 @@ func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call stra
 		return fmt.Errorf("%w: the query [%s] may have read a value that was rolled back, and cannot lock its rows instead: %v; "+
 			"run the local transaction again", rm.ErrLockConflict, s.step.Statement.Reads.Summary, obstacle)
 	}
-	return s.afterObstacle(a, p, obstacle)
+	return s.afterObstacle(a, call, p, obstacle)
 }
 
 // afterObstacle returns the retry.Reason that selects the next attempt after an obstacle.
 //
 // A failed check is first repeated with a freshly loaded schema. Next the query tries locks, which need fewer hidden
 // columns. Only then does the statement run unprotected. A refusal leads to the unprotected run at once.
-func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle error) error {
+func (s *statement) afterObstacle(a *attempt.Attempt, call strategy.Call, p *presetRead, obstacle error) error {
 	// A refusal must not count as a sign of a stale schema here.
 	a.RefusedByCache = false
 	if a.Failure(retry.Statement, obstacle).StaleTables > 0 {
 		p.staleAttempt = a
 	}
-	if p.query == nil || plan.IsRefusal(obstacle) {
+	if !p.wantsValues || plan.IsRefusal(obstacle) || errors.Is(obstacle, rm.ErrNotActive) {
 		p.obstacle = obstacle
+		if errors.Is(obstacle, errReadOnlyLocks) { // The warning should say why the query needed locks at all.
+			p.obstacle = cmp.Or(p.valuesObstacle, obstacle)
+		}
 		return retry.Unprotectable
+	}
+	if p.hasCheckLeft(call) && !s.step.Statement.Reads.CountsAllRows() {
+		p.query = s.tx.newQuery(call)
+		return retry.ReadAgain
 	}
 	// Reload the tables only once for each query. Otherwise a query with a misspelled column would reload them on every
 	// call.
@@ -211,6 +233,8 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 	}
 	p.close()
 	p.query = nil
+	p.wantsValues = false
+	p.valuesObstacle = obstacle
 	return retry.NeedsLocks
 }
 
@@ -256,8 +280,8 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	switch {
 	case t.options.ReadOnly && s.step.ReadMode != strategy.Reread:
 		return errReadOnlyLocks, nil
-	case t.locks.Acquired() >= maxReadBranches:
-		return errTooManyQueries, nil
+	case !t.locks.MayAcquire():
+		return rowlock.ErrTooManyQueries, nil
 	case !p.restarted && t.state.Restartable() && t.conn.session.KnowsOfSnapshot():
 		p.restarted = true
 		// Asking for the isolation level has started the snapshot. Restart, because the snapshot must start after the
@@ -265,12 +289,26 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 		return nil, retry.RanEarly
 	}
 	p.restarted = false
-	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) { return s.step.LockReads(ctx, t.answers.LookAhead) })
+	s.step.WantsValues = p.wantsValues
+	s.step.AvoidsCounters = p.hasCheckLeft(call)
+	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) {
+		result, err := s.step.LockReads(ctx, t.answers.LookAhead)
+		if err != nil {
+			return result, err
+		}
+		return result, t.answers.RememberValues(ctx, s.step, call)
+	})
+	if errors.Is(err, strategy.ErrReadsCounters) {
+		p.query = t.newQuery(call)
+	}
 	if obstacle != nil || err != nil {
 		return obstacle, err
 	}
-	if call.TracksReads && s.step.Statement.Reads.Lock != "" {
-		return nil, t.answers.SupersedeReads(ctx, s.step)
+	if s.step.ReadGap != nil {
+		t.conn.warnUnprotected(ctx, call.Request, s.step.ReadGap)
+	}
+	if t.conn.source.CommittedReads && s.step.Statement.Reads.Lock != "" {
+		return nil, t.answers.SupersedeReads(ctx, s.step, call)
 	}
 	return nil, nil
 }

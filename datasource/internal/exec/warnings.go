@@ -55,7 +55,8 @@ func (s *statementSet) update(statement string, member bool) (wasMember bool) {
 func (c *Conn) warnOfFallback(ctx context.Context) {
 	c.source.warnedOfFallback.Do(func() {
 		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so preset 2 falls back to the locks of preset 1: "+
-			"that is safe, but transactions that read the same row run one at a time",
+			"transactions that read the same row run one at a time, and a change by a program without Qiao is noticed "+
+			"only if one data source both loads and saves the row",
 			"remedy", "use a current Qiao coordinator on its embedded log; or read rows that everybody reads with a context of datasource.AllowDirty",
 			"resource", protocol.HideCredentials(c.source.ResourceID))
 	})

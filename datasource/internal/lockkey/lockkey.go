@@ -167,3 +167,29 @@ func (s Set) Filter(keep func(Row) bool) Set {
 	}
 	return Exclusive(text.String())
 }
+
+// Modes yields each row, and whether it is shared.
+func (s Set) Modes() iter.Seq2[Row, bool] {
+	return func(yield func(Row, bool) bool) {
+		parts, exclusive := s.split()
+		for i, p := range append(parts, sharedPart{text: exclusive}) {
+			for row := range Exclusive(p.text).Rows() {
+				if !yield(row, i < len(parts)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Without returns the set without the rows for which drop returns true. Unlike Filter, it keeps the rows' modes.
+func (s Set) Without(drop func(row Row, shared bool) bool) Set {
+	rest := func(text string, shared bool) string {
+		return Exclusive(text).Filter(func(row Row) bool { return !drop(row, shared) }).text
+	}
+	parts, exclusive := s.split()
+	for i, p := range parts {
+		parts[i].text = rest(p.text, true /* shared */)
+	}
+	return join(parts, rest(exclusive, false /* shared */))
+}

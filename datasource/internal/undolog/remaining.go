@@ -13,6 +13,7 @@ const (
 	// the rollback of a transaction with very many branches would read a quadratic number of records.
 	maxRemaining = 32
 	maxOthers    = 1000
+	maxAll       = 10_000
 )
 
 // Remaining reads the undo records of the global transaction xid without locking
@@ -21,6 +22,12 @@ const (
 // returns no records at all, and complete is false.
 func (l *Log) Remaining(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
 	return l.readAll(ctx, s, "=", xid, maxRemaining)
+}
+
+// All is like Remaining, but also serves a transaction with many branches. It omits the records that it cannot read.
+func (l *Log) All(ctx context.Context, s dialect.Session, xid string) ([]*Stored, error) {
+	records, _, err := l.readAll(ctx, s, "=", xid, maxAll)
+	return records, err
 }
 
 // Others is like Remaining, but reads the records of all global transactions except xid.

@@ -42,6 +42,8 @@ const maxDirtyRuns = 3
 type Query struct {
 	// ReadOnly is true if the local transaction is read-only.
 	ReadOnly bool
+	// Untracked is true if the coordinator does not track reads. The query then takes global locks; see proveByLocks.
+	Untracked bool
 	// Long is true if the query's last result had too many rows to check. The caller saves it for the next execution of
 	// the same query.
 	Long bool
@@ -71,6 +73,9 @@ type Query struct {
 	unmatched int
 	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
 	release func()
+	// free holds the rows that an Untracked query has locked or waited for, and freeSince is the time at which it did.
+	free      lockkey.Set
+	freeSince time.Time
 }
 
 // Close releases the reservation made after maxDirtyRuns, if any. Call it after the last attempt.
@@ -102,13 +107,21 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 		}
 	}
 
+	prove := q.prove
+	if q.Untracked {
+		prove = q.proveByLocks
+		if err := step.ChooseSharing(ctx, q.selections); err != nil {
+			return session.Result{}, err
+		}
+	}
+
 	q.usesSnapshot = q.readsSnapshot(ctx)
 	r, err := q.runOnce(ctx)
 	if err != nil {
 		return session.Result{}, err
 	}
 	q.Long = r.IsLong()
-	q.Gap = r.uncheckedReason()
+	q.Gap = q.uncheckedReason(r)
 	if r.keys.Empty() {
 		return r.Result, nil
 	}
@@ -118,7 +131,7 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 		q.unmatched = r.unmatched
 		return session.Result{}, q.runAgain(nil)
 	}
-	err = q.prove(ctx, r)
+	err = prove(ctx, r)
 	if q.countsRange() && errors.Is(err, errUndecided) {
 		// Accept the unchecked count. Otherwise two transactions that each insert a row and then count would make each
 		// other fail.

@@ -3,16 +3,15 @@ package answer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -45,6 +44,7 @@ type queryRun struct {
 	rereads []ext.RowWrite
 	// unmatched counts the rows that this run named by key and did not return, but that a search found afterwards.
 	unmatched int
+	searches  []keySearch
 
 	// The following fields come from the coordinator's responses.
 
@@ -57,6 +57,14 @@ type queryRun struct {
 	checked ext.ReadChecked
 }
 
+// keySearch holds a search for the rows that a query has named by key, and its result.
+type keySearch struct {
+	*dependency
+	searched []plan.Conflict
+	existing image.Image
+	exists   map[int]bool
+}
+
 // observe runs the query on the session's current connection, and builds the request that checks its result.
 func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error) {
 	observation, err := q.step.Observe(ctx, q.selections, q.Long)
@@ -64,16 +72,12 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error)
 		return nil, err
 	}
 	r := &queryRun{Observation: observation, began: began, request: newCheckRead(q.step)}
-	stage := afterQuery
-	if q.state.Bare() {
-		stage = afterTransaction
-	}
 	for _, t := range r.Tables {
 		locks := q.conn.Source.EmptyLocks
 		if err := locks.Add(t.Table, image.Image{Rows: t.Rows}); err != nil {
 			return nil, err
 		}
-		missing, err := r.findMissing(ctx, reader{q.tx, t.Selection.Step, stage}, t, &locks)
+		missing, err := r.findMissing(ctx, q.readerAfterQuery(t.Selection.Step), t, &locks)
 		if err != nil {
 			return nil, err
 		}
@@ -81,18 +85,26 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error)
 			r.addTable(t, append(missing, uniqueValueLookups(t)...))
 		}
 		r.locks = append(r.locks, locks)
-		keys := lockkey.Exclusive(locks.String())
-		if sharesRows(t.Table) { // A busy counter always has pending debits, so wait only for other kinds of writers.
-			keys = lockkey.Shared(counter.Group(t.Table), locks.String())
-		}
-		r.keys = lockkey.Union(r.keys, keys)
+		r.keys = lockkey.Union(r.keys, keysOfTable(t.Table, &locks, q.sharesRows(t.Table)))
 	}
 	return r, nil
 }
 
-// sharesRows reports whether the table has counters: columns from which several
-// global transactions may subtract (debit) at once, under a shared lock.
-func sharesRows(t *schema.Table) bool { return len(t.Counters) > 0 && t.Unshared == "" }
+// sharesRows reports whether the query accepts the pending debits of the table's counters. A busy counter always has
+// some, so the query then waits only for other kinds of writers.
+func (q *Query) sharesRows(t *schema.Table) bool {
+	if q.Untracked {
+		return q.step.ReadsShared(t)
+	}
+	return strategy.HasSharedCounters(t)
+}
+
+func keysOfTable(t *schema.Table, locks *image.Locks, shared bool) lockkey.Set {
+	if shared {
+		return lockkey.Shared(counter.Group(t), locks.String())
+	}
+	return lockkey.Exclusive(locks.String())
+}
 
 func newCheckRead(s *strategy.Step) ext.CheckRead {
 	return ext.CheckRead{Query: protocol.Truncate(s.Statement.Reads.Summary, ext.MaxQueryText)}
@@ -172,10 +184,12 @@ func (r *queryRun) findMissing(ctx context.Context, read reader, t strategy.Tabl
 	if err != nil {
 		return nil, err
 	}
-	existing, exists, err := d.search(ctx, read, d.searchableNames(names))
+	searched := d.searchableNames(names)
+	existing, exists, err := d.search(ctx, read, searched)
 	if err != nil {
 		return nil, err
 	}
+	r.searches = append(r.searches, keySearch{d, searched, existing, exists})
 	if !t.KeysOnly {
 		r.unmatched += max(len(exists)-len(t.Rows), 0)
 	}
@@ -211,7 +225,7 @@ func (r *queryRun) keysOf(fingerprints []uint64) lockkey.Set {
 }
 
 // uncheckedReason returns the reason why the check does not cover all values of the run, or nil if it does.
-func (r *queryRun) uncheckedReason() error {
+func (q *Query) uncheckedReason(r *queryRun) error {
 	if r.Partial {
 		return strategy.ErrManyRows
 	}
@@ -219,42 +233,9 @@ func (r *queryRun) uncheckedReason() error {
 		if name := t.ComputedColumn(); name != "" {
 			return fmt.Errorf("the view %s computes its column %s, so a save of that value is not checked", t.View.Name, name)
 		}
-		if !sharesRows(t.Table) {
-			continue
-		}
-		for _, name := range t.Table.Counters {
-			if slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, name) }) {
-				return fmt.Errorf("the counter %s.%s includes the pending debits of other transactions", t.Table.Name, name)
-			}
+		if name := t.Counter(); name != "" && q.sharesRows(t.Table) {
+			return strategy.PendingDebits(t.Table, name)
 		}
 	}
 	return nil
-}
-
-// SupersedeReads informs the coordinator of a SELECT … FOR UPDATE that has locked its rows globally. The application
-// will base its write on this result, so earlier plain reads of the same columns must not make that write fail as
-// stale.
-func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
-	r := queryRun{request: newCheckRead(s)}
-	r.request.Locked = true
-	for _, sel := range s.Selections {
-		tables, _ := sel.ColumnsBy(s.Statement.Reads.Returns)
-		if !sel.Inline { // Only an inline SELECT has read its rows along with the application's result.
-			continue
-		}
-		for i := range sel.Rows {
-			tables[i].Rows = sel.Rows[i].Rows
-			r.addTable(tables[i], nil)
-		}
-	}
-	s.Journal.NoteRereads(r.rereads)
-	if len(r.request.Tables) == 0 {
-		return nil
-	}
-	source := a.conn.Source
-	_, _, err := source.Optional.ReadTracker.CheckRead(ctx, a.state.Scope().XID, source.ResourceID, "", ext.CheckDecided{}, r.request)
-	if errors.Is(err, errors.ErrUnsupported) {
-		return nil
-	}
-	return err
 }

@@ -114,10 +114,13 @@ func (q *Query) hasChangedRowsOf(r *queryRun) bool {
 // undecided change is committed locally together with its undo record, so without a record the snapshot has only
 // committed values. This is the last possible proof for a query that cannot see newer rows without locks.
 func (q *Query) snapshotIsClean(ctx context.Context, r *queryRun) bool {
-	// Skip this proof if a new run can see current rows. Skip it also if the session
-	// has changed its role or search path, because it may then be unable to read
-	// undo_log.
-	if !q.usesSnapshot || q.state.Restartable() || q.canUseSpare() || q.conn.Path() != "" {
+	// Skip this proof if a new run can see current rows.
+	return q.usesSnapshot && !q.state.Restartable() && !q.canUseSpare() && q.hasNoUndoRecords(ctx, r)
+}
+
+// hasNoUndoRecords implements the proof of snapshotIsClean.
+func (q *Query) hasNoUndoRecords(ctx context.Context, r *queryRun) bool {
+	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
 		return false
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)

@@ -34,7 +34,17 @@ const (
 	// afterQuery is the stage after a Query in an open transaction. The reader reads as the Query did: on the same
 	// connection, and without locks.
 	afterQuery
+	// outsideSnapshot is like afterQuery, but the reader uses a side connection, to see newer rows than the Query did.
+	outsideSnapshot
 )
+
+// readerAfterQuery returns a reader that reads as a plain query of the transaction does.
+func (a *Checker) readerAfterQuery(s *strategy.Step) reader {
+	if a.state.Bare() {
+		return reader{a.tx, s, afterTransaction}
+	}
+	return reader{a.tx, s, afterQuery}
+}
 
 // lockingClause returns the locking clause for a search, or "". After a statement on InnoDB, a search without the clause would
 // start the transaction's snapshot. The clause adds no new locks, because the statement already holds them.
@@ -102,7 +112,7 @@ func (r reader) usesAppConnection(ctx context.Context) bool {
 	if r.stage == afterTransaction || r.stage == afterQuery {
 		return true
 	}
-	return !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
+	return r.stage != outsideSnapshot && !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
 }
 
 // aborted reports whether the database has aborted the transaction, so that its connection cannot run queries.

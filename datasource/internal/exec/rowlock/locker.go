@@ -30,6 +30,7 @@ import (
 // ready to use.
 type Shared struct {
 	held         heldRows
+	reads        localReads
 	speculations speculations
 	advisor      advisor
 	// exclusiveUntil is the Unix time, in nanoseconds, until which explicit transactions take no shared locks; see
@@ -67,6 +68,10 @@ type Locker struct {
 	// noReads is set by the registration if the coordinator has no reads to compare with the branch; see
 	// rm.Registration.NoReads.
 	noReads bool
+	// readsAfterCommit holds the entries of localReads that the branch's writes replace if it commits.
+	readsAfterCommit map[readKey]rowRead
+	// exposedReads is true if a read of this local transaction was exposed; see rowRead.
+	exposedReads bool
 
 	// reservesRows is true if the current statement reserves its rows. It may wait for them until deadline.
 	reservesRows bool

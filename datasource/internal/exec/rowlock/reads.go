@@ -107,7 +107,13 @@ func (e *staleWrite) Unwrap() error { return e.error }
 // Call it after Register. The rows are then locked both globally and in the database, so they cannot change after the
 // check.
 func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
-	if !l.source.CommittedReads || l.source.Optional.ReadTracker == nil {
+	if !l.source.CommittedReads {
+		return nil
+	}
+	if err := l.checkLocalReads(ctx); err != nil {
+		return err
+	}
+	if l.source.Optional.ReadTracker == nil {
 		return nil
 	}
 	if l.noReads && !l.journal.HasRereads() && !l.hasReadChangedTable() {

@@ -3,6 +3,8 @@ package rowlock
 import (
 	"context"
 	"time"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // A counter is a column that the user has declared as only subtracted from, or only
@@ -20,8 +22,29 @@ func (l *Locker) CoordinatorShares(ctx context.Context) bool {
 
 // MayShare reports whether a debit of a counter may take shared locks in this transaction.
 func (l *Locker) MayShare(ctx context.Context) bool {
-	suspended := !l.tx.Implicit() && time.Now().UnixNano() < l.shared.exclusiveUntil.Load()
+	suspended := !l.tx.Implicit() && l.SharingSuspended()
 	return !suspended && l.CoordinatorShares(ctx)
+}
+
+// SharingSuspended reports whether the debits of explicit transactions currently take exclusive locks.
+func (l *Locker) SharingSuspended() bool {
+	return time.Now().UnixNano() < l.shared.exclusiveUntil.Load()
+}
+
+// NoteSharedRead records that a query of the global transaction locks rows of the table in shared mode.
+func (l *Locker) NoteSharedRead(table *schema.Table) {
+	h := &l.shared.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.sharedTables.PutBounded(readTable{l.xid(), table.FullName()}, true, heldPerGeneration)
+}
+
+// HasSharedRead reports whether NoteSharedRead has recorded the table for the global transaction.
+func (l *Locker) HasSharedRead(table *schema.Table) bool {
+	h := &l.shared.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.sharedTables.Get(readTable{l.xid(), table.FullName()})
 }
 
 // suspendSharing turns off shared locks in the data source's explicit transactions for a while, if this transaction

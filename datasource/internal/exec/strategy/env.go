@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // Env is a strategy's restricted view of its local transaction. A strategy is a
@@ -51,13 +52,21 @@ type Attempt interface {
 type RowLocks interface {
 	NotHeld(keys lockkey.Set) lockkey.Set
 	Acquire(ctx context.Context, keys lockkey.Set) error
+	AcquireUnlocked(ctx context.Context, keys lockkey.Set, keepsLocks bool) error
+	AwaitDecided(ctx context.Context, keys lockkey.Set, keepsLocks bool) error
+	CheckDecided(ctx context.Context, keys lockkey.Set) error
 	TryReserve(ctx context.Context, keys lockkey.Set) error
 	Queue(ctx context.Context, keys lockkey.Set) error
 	AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error
 	RegisterDuring(ctx context.Context, keys lockkey.Set, work func())
 	ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool) (release func(), _ error)
 	NoteRead(table string)
+	NoteSharedRead(table *schema.Table)
+	RememberRead(read ext.CheckRead, exposed bool)
 
+	HasSharedRead(table *schema.Table) bool
+	SharingSuspended() bool
+	MayAcquire() bool
 	QueuesInPlace() bool
 	MayRegisterEarly() bool
 	MayShare(ctx context.Context) bool

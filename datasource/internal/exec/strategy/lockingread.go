@@ -127,8 +127,7 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 // of this local transaction. For debits of earlier branches, upgradeCounterLocks
 // acquires the exclusive locks at once.
 func (s *Step) upgradeCounterLocks(ctx context.Context, t *schema.Table, rows image.Image) error {
-	hasSharedCounters := len(t.Counters) > 0 && t.Unshared == ""
-	if !hasSharedCounters || len(rows.Rows) == 0 {
+	if !HasSharedCounters(t) || len(rows.Rows) == 0 {
 		return nil
 	}
 	if s.LocksOnly || s.State.Scope().XID == "" { // outside of global transactions
@@ -155,18 +154,30 @@ func (s *Step) upgradeCounterLocks(ctx context.Context, t *schema.Table, rows im
 	return s.Locks.Acquire(ctx, lockkey.Exclusive(locks.String()))
 }
 
-// debitedEarlier returns the subset of rows that earlier branches of the global transaction may have debited. These
-// branches may have run in any process, so it searches their undo records. If it cannot read all the records, it
-// returns all rows.
+// debitedEarlier returns the subset of rows that earlier branches of the global transaction may have debited.
 func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.Image) (image.Image, error) {
+	debits, known, err := s.earlierDebits(ctx, t)
+	if err != nil {
+		return rows, err
+	}
+	if known {
+		rows.Rows = slices.DeleteFunc(slices.Clone(rows.Rows), func(row image.Row) bool { return !debits[journal.RowID(t, row)] })
+	}
+	return rows, nil
+}
+
+// earlierDebits returns the journal.RowID of each row of t that earlier branches of the global transaction have debited.
+// These branches may have run in any process, so it searches their undo records. known is false if it cannot read all the
+// records.
+func (s *Step) earlierDebits(ctx context.Context, t *schema.Table) (debits map[string]bool, known bool, _ error) {
 	if _, ok := s.dialect.(dialect.SessionSwitcher); ok {
 		path, err := s.dialect.SearchPath(ctx, s.Session)
 		if err != nil {
-			return rows, err
+			return nil, false, err
 		}
 		if path != "" {
 			// With a changed role or search path, this session may not see undo_log.
-			return rows, nil
+			return nil, false, nil
 		}
 	}
 
@@ -175,21 +186,12 @@ func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 	useOwnConn := !s.caps.ScanLocks || s.State.Implicit()
 	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, useOwnConn)
 	if err != nil {
-		return rows, err
+		return nil, false, err
 	}
-	if !complete {
-		return rows, nil
-	}
-
-	// With partitions, an entry may have the name of another table in the hierarchy.
-	hasPartitions := t.Partitioned || t.Root != ""
-	debits := map[string]bool{}
+	debits = map[string]bool{}
 	for _, record := range records {
 		for _, entry := range record.Entries {
-			if entry.Extension != undo.Debit {
-				continue
-			}
-			if entry.After.Table != t.FullName() && !hasPartitions {
+			if !isDebitOf(t, entry) {
 				continue
 			}
 			for _, row := range entry.After.Rows {
@@ -197,6 +199,11 @@ func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 			}
 		}
 	}
-	rows.Rows = slices.DeleteFunc(slices.Clone(rows.Rows), func(row image.Row) bool { return !debits[journal.RowID(t, row)] })
-	return rows, nil
+	return debits, complete, nil
+}
+
+func isDebitOf(t *schema.Table, entry undo.Entry) bool {
+	// With partitions, an entry may have the name of another table in the hierarchy.
+	hasPartitions := t.Partitioned || t.Root != ""
+	return entry.Extension == undo.Debit && (entry.After.Table == t.FullName() || hasPartitions)
 }

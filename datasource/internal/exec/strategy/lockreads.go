@@ -10,7 +10,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
-	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -90,23 +89,25 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 		}
 		return direct(ctx, s)
 	}
-	// Under a preset (the SDK's recommended safety checks), a query must not lock rows
-	// that writers share as counters.
-	if err := s.refuseSharedCounters(ctx, selections); err != nil {
+	writeReadsCounters := plan.Writes(s.Statement) && len(s.counterTables(selections)) > 0
+	if writeReadsCounters && s.Session.Source.CommittedReads && s.Locks.CoordinatorShares(ctx) {
+		return session.Result{}, s.awaitRowsOfWrite(ctx, selections)
+	}
+	if err := s.ChooseSharing(ctx, selections); err != nil {
 		return session.Result{}, err
 	}
 
 	s.Selections = selections
-	locks := s.Session.Source.EmptyLocks
+	locks := s.newReadLocks()
 	// With Reread, the query takes no database locks. With LockIfFound, it takes
 	// none if it finds no rows.
 	if s.ReadMode == Reread {
-		return s.reread(ctx, &locks, lookAhead)
+		return s.reread(ctx, locks, lookAhead)
 	}
 	clause, locksAll := s.readClause(selections)
 	skipsLocked := clause != "" && s.Statement.Lock.Wait == sqlparse.SkipLocked
 	if !skipsLocked {
-		if err := s.queueForRead(ctx, selections, &locks, locksAll, lookAhead); err != nil {
+		if err := s.queueForRead(ctx, selections, locks, locksAll, lookAhead); err != nil {
 			return session.Result{}, err
 		}
 	}
@@ -119,14 +120,14 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 			return result, nil
 		}
 	}
-	return s.readUntilLocked(ctx, &locks, clause, locksAll)
+	return s.readUntilLocked(ctx, locks, clause, locksAll)
 }
 
 // readUntilLocked runs the query, adds the rows that it has read to locks, and acquires these global locks. Unless
 // locksAll is true, it repeats this until a run finds no new rows. clause and locksAll are the results of
 // readClause.
-func (s *Step) readUntilLocked(ctx context.Context, locks *image.Locks, clause string, locksAll bool) (session.Result, error) {
-	found := s.Session.Source.EmptyLocks // the rows of all runs so far
+func (s *Step) readUntilLocked(ctx context.Context, locks *readLocks, clause string, locksAll bool) (session.Result, error) {
+	found := s.newReadLocks() // the rows of all runs so far
 	for {
 		foundBefore, _ := found.Size()
 		result, err := s.runRead(ctx, s.Selections, clause, locksAll)
@@ -134,7 +135,7 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *image.Locks, clause s
 			return result, err
 		}
 		for _, sel := range s.Selections {
-			if err := sel.addTo(&found); err != nil {
+			if err := sel.addTo(found); err != nil {
 				return result, err
 			}
 			if err := sel.addTo(locks); err != nil {
@@ -222,8 +223,8 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 // results, also looks up the query's other rows without locks (peeks), and queues
 // for them at the coordinator. It must do so before the query locks them in the
 // database, where it would block the rollback of their holder.
-func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, lookAhead LookAhead) error {
-	guessed := s.Session.Source.EmptyLocks
+func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *readLocks, locksAll bool, lookAhead LookAhead) error {
+	guessed := s.newReadLocks()
 	for _, sel := range selections {
 		table := sel.Targets[0].Table
 		if err := known.Add(table, sel.KnownRows()); err != nil {
@@ -240,7 +241,7 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 		if err := sel.peek(ctx, lookAhead); err != nil {
 			return err
 		}
-		if err := sel.addTo(&guessed); err != nil {
+		if err := sel.addTo(guessed); err != nil {
 			return err
 		}
 	}
@@ -251,14 +252,19 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 	if guessed.Empty() {
 		return nil
 	}
-	return s.Locks.Queue(ctx, s.Locks.NotHeld(lockkey.Exclusive(guessed.String())))
+	return s.Locks.Queue(ctx, s.Locks.NotHeld(guessed.keys()))
 }
 
 // Repeatable reports whether it is safe to call Find an extra time, without locks. It is not safe if the query calls a
-// function, which may have side effects, or reads a view, whose rows are always looked up with a lock.
+// function, which may have side effects, or reads a view, whose rows Find looks up with a lock.
 func (sel *Selection) Repeatable() bool {
 	callsFunctions := sel.Inline && len(sel.Request.Parsed.Calls) > 0
-	return !callsFunctions && sel.Targets[0].View == nil
+	return !callsFunctions && (sel.Targets[0].View == nil || sel.readsViewsUnlocked())
+}
+
+// readsViewsUnlocked reports whether Find takes the keys of a view's rows from the view alone, as it does under preset 2.
+func (sel *Selection) readsViewsUnlocked() bool {
+	return sel.Session.Source.CommittedReads && sel.Session.Source.PresetReads
 }
 
 // peek sets sel.Rows by a read that takes no locks.
@@ -277,8 +283,8 @@ func (s *Step) queuesInPlace() bool { return s.Locks.QueuesInPlace() && s.caps.R
 // acquire gets the global locks that the transaction does not hold yet. lockedLocally means that the rows are already
 // locked in the database. In that case acquire does not wait in the queue, because the holder of the global lock may
 // need the rows for its rollback.
-func (s *Step) acquire(ctx context.Context, locks *image.Locks, lockedLocally bool) error {
-	s.lockedByRead = lockkey.Exclusive(locks.String())
+func (s *Step) acquire(ctx context.Context, locks *readLocks, lockedLocally bool) error {
+	s.lockedByRead = locks.keys()
 	keys := s.Locks.NotHeld(s.lockedByRead)
 	if keys.Empty() {
 		return nil
@@ -331,6 +337,9 @@ func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause
 		locking := *inline.keysStatement()
 		locking.Tail += clause
 		inline.Statement = &locking
+		if s.WantsValues {
+			return s.runReturningValues(ctx, inline)
+		}
 		out, inline.Rows, err = runReturningKeys(ctx, inline.Step)
 		return out, err
 	}
@@ -372,7 +381,11 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 			continue
 		}
 		keysAt := len(values[0]) - len(columns) // the key columns come last
-		sel.Rows[i], err = decodeTarget(ctx, sel.Step, t, columns, values, keysAt)
+		if t.View != nil && sel.readsViewsUnlocked() {
+			sel.Rows[i], err = sel.Reader.Decode(t.Table, rowread.KeyColumns(t.Table), values, keysAt)
+		} else {
+			sel.Rows[i], err = decodeTarget(ctx, sel.Step, t, columns, values, keysAt)
+		}
 		if err != nil {
 			return err
 		}
@@ -381,7 +394,7 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 }
 
 // addTo adds the lock keys of sel.Rows to locks.
-func (sel *Selection) addTo(locks *image.Locks) error {
+func (sel *Selection) addTo(locks *readLocks) error {
 	for i, rows := range sel.Rows {
 		if err := checkReadSize(sel.Targets[i], len(rows.Rows)); err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -149,6 +150,32 @@ func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 	return o.decode(tables, o.Result.Extra)
 }
 
+// runReturningValues is like runReturningKeys for the inline selection of a locking query, but also selects the columns
+// that the query uses. It sets sel.Rows, and s.Values unless the result is too long.
+func (s *Step) runReturningValues(ctx context.Context, sel *Selection) (outcome, error) {
+	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
+	out, err := runReturningColumns(ctx, sel.Step, names)
+	if err != nil {
+		return out, err
+	}
+	o := Observation{Result: out.Result}
+	if err := o.decode(tables, out.Extra); err != nil {
+		return out, err
+	}
+	sel.Rows = make([]image.Image, len(tables))
+	for i, t := range o.Tables {
+		sel.Rows[i], err = distinct(t.Table, image.Image{Table: t.Table.FullName(), Rows: t.Rows})
+		if err != nil {
+			return out, err
+		}
+	}
+	s.Values = nil
+	if !o.IsLong() {
+		s.Values = o.Tables
+	}
+	return out, nil
+}
+
 // addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and adds them to the
 // observation. If there are more than maxMatchedRows, it adds nothing and returns false.
 func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (withinLimit bool, _ error) {
@@ -213,6 +240,16 @@ func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (table
 		names = append(names, named)
 	}
 	return tables, names
+}
+
+// Counter returns the name of a counter among t.Columns, or "".
+func (t TableRows) Counter() string {
+	for _, c := range t.Columns {
+		if counter.IsCounter(t.Table, c.Name) {
+			return c.Name
+		}
+	}
+	return ""
 }
 
 // ComputedColumn returns the name of a view column that the query uses and that is an expression rather than a table

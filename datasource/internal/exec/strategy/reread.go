@@ -56,29 +56,8 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
 
-// refuseSharedCounters refuses the read locks that a preset would take on a table
-// with counters: columns from which several transactions may subtract at once, under
-// a shared lock. Two transactions that each change the same row in that way and then
-// read it would deadlock, because each would wait for an exclusive lock.
-func (s *Step) refuseSharedCounters(ctx context.Context, selections []*Selection) error {
-	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
-		return nil
-	}
-	if s.Session.Source.CommittedReads && !s.Locks.CoordinatorShares(ctx) {
-		return nil
-	}
-	for _, sel := range selections {
-		for _, t := range sel.Targets {
-			if len(t.Table.Counters) > 0 && t.Table.Unshared == "" {
-				return sqlparse.Refuse("a query of table "+t.Table.Name+", whose rows are shared for its counters", "use FOR UPDATE")
-			}
-		}
-	}
-	return nil
-}
-
 // reread implements LockReads for the Reread mode. It adds the keys of the rows that it locks to held.
-func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhead) (session.Result, error) {
+func (s *Step) reread(ctx context.Context, held *readLocks, lookAhead LookAhead) (session.Result, error) {
 	s.setUnlocked(true)
 	if err := s.queueForRead(ctx, s.Selections, held, false /* locksAll */, lookAhead); err != nil {
 		return session.Result{}, err

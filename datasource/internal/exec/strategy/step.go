@@ -43,6 +43,8 @@ type Call struct {
 	// TracksReads is true if the coordinator remembers the values that queries have read. ChecksReads is true if this
 	// query relies on that instead of taking locks.
 	TracksReads, ChecksReads bool
+	// Plain is true for a SELECT without locking clauses or side effects.
+	Plain bool
 }
 
 // Step holds the plan and the working state of one statement during one attempt to run it. The executor creates it with
@@ -65,6 +67,13 @@ type Step struct {
 	ReadMode ReadMode
 	// Unlocked is true if this Step belongs to a Selection that takes no locks in the database.
 	Unlocked bool
+	// AvoidsCounters makes LockReads return ErrReadsCounters instead of reading a table with counters.
+	AvoidsCounters bool
+	// WantsValues makes LockReads store the values of the returned rows in Values.
+	WantsValues bool
+	Values      []TableRows
+	// ReadGap is the reason why the locks of LockReads do not protect all values, or nil.
+	ReadGap error
 
 	fetch    session.Fetch
 	dialect  dialect.Dialect
@@ -75,6 +84,8 @@ type Step struct {
 	foundPerTarget []int
 	// lockedByRead holds the lock keys of the rows of a locking read.
 	lockedByRead lockkey.Set
+	// sharedTables lists the tables whose rows the statement's queries lock in shared mode.
+	sharedTables []*schema.Table
 	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
 	countsWrites bool
 	// lockedConflicts holds the existing rows that AT has locked and saved for an
