@@ -1,3 +1,5 @@
+//go:build unix
+
 // Command failover repeatedly makes the nodes of a Qiao cluster fail while clients are running transactions.
 //
 // It starts real server processes and keeps them under load. Start reading at runSelectedMode in main.go, which selects one of
