@@ -376,6 +376,7 @@ func Packages() []Package {
 		{"internal/redact", pure, "removes the values of rows from errors, for logs and spans; every package may import it", nil},
 		{"internal/clip", pure, "shortens text between characters; every package may import it", nil},
 		{"internal/errdoc", pure, "ends messages with a pointer to the error reference; every package may import it", nil},
+		{"internal/neterr", false, "classifies the socket errors of Unix and Windows; every package that is not pure may import it", nil},
 		{"internal/placeholder", pure, "numbers the placeholders of our SQL for PostgreSQL; every package may import it", nil},
 		{"internal/sleep", false, "a sleep that a context can cancel; every package that is not pure may import it", nil},
 		{"internal/shardproxy", false, "recognizes Arana, Vitess and ShardingSphere-Proxy", nil},
