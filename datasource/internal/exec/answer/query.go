@@ -67,6 +67,8 @@ type Query struct {
 	excludedFrom *schema.Table
 	// restarted is true if the local transaction has been restarted for this query.
 	restarted bool
+	// failedWait is the error of a count's wait after a restart. The next run's count is accepted without another wait.
+	failedWait error
 	// dirtyRuns counts the runs that may have seen rolled-back values.
 	dirtyRuns int
 	// unmatched counts the rows that the last run named by key and did not return, but that a later search found.
@@ -179,9 +181,19 @@ func (q *Query) prove(ctx context.Context, r *queryRun) error {
 	r.request.MayQueue = false
 
 	// Wait until no other transaction holds the rows.
+	if r.holder != nil && q.failedWait != nil {
+		return q.failedWait
+	}
 	if r.holder != nil && q.restartsToWait() {
 		r.request.Tables = nil // the result will be discarded, so the coordinator need not record it
-		return q.runAgain(func(idle bool) error { return q.awaitHolders(ctx, r, idle) })
+		return q.runAgain(func(idle bool) error {
+			err := q.awaitHolders(ctx, r, idle)
+			if q.countsRange() && errors.Is(err, errUndecided) {
+				q.failedWait = err
+				return nil
+			}
+			return err
+		})
 	}
 	if err := q.awaitHolders(ctx, r, q.state.Bare() /* idle */); err != nil {
 		return err
@@ -288,8 +300,11 @@ func (q *Query) keepsLocks() bool {
 // restartsToWait reports whether the query should roll its local transaction back before it waits, and discard its
 // result. The holder may need that transaction's locks or, under MaxConns, its connection.
 func (q *Query) restartsToWait() bool {
-	if !q.state.Restartable() || q.state.Bare() || q.countsRange() {
+	if !q.state.Restartable() || q.state.Bare() {
 		return false
+	}
+	if q.countsRange() { // Its check is best effort, so it must not use up the statement's attempts.
+		return q.keepsLocks() && !q.restarted
 	}
 	if q.keepsLocks() {
 		return true
