@@ -24,10 +24,9 @@ func (l *Log) Remaining(ctx context.Context, s dialect.Session, xid string) (rec
 	return l.readAll(ctx, s, "=", xid, maxRemaining)
 }
 
-// All is like Remaining, but also serves a transaction with many branches. It omits the records that it cannot read.
-func (l *Log) All(ctx context.Context, s dialect.Session, xid string) ([]*Stored, error) {
-	records, _, err := l.readAll(ctx, s, "=", xid, maxAll)
-	return records, err
+// All is like Remaining, but also serves a transaction with many branches.
+func (l *Log) All(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
+	return l.readAll(ctx, s, "=", xid, maxAll)
 }
 
 // Others is like Remaining, but reads the records of all global transactions except xid.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -28,6 +29,9 @@ import (
 // result is committed too if it has the same values.
 
 var errOldSnapshot = errors.New("its snapshot has committed values that may have changed since, " +
+	"so only saves through the same data source are checked")
+
+var errLocksDoNotFit = errors.New("the coordinator's store cannot keep the locks of its rows, " +
 	"so only saves through the same data source are checked")
 
 // proveByLocks is the counterpart of prove for an Untracked query.
@@ -57,6 +61,9 @@ func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 	}
 	if unlocked := q.step.Locks.NotHeld(r.keys); !unlocked.Empty() { // A writer may have arrived since the wait.
 		exposed = rowlock.ErrTooManyQueries
+		if q.step.Locks.MayAcquire() {
+			exposed = errLocksDoNotFit
+		}
 		err := q.step.Locks.CheckDecided(ctx, unlocked)
 		if rowlock.CanWait(err) {
 			q.free = lockkey.Set{}
@@ -73,20 +80,31 @@ func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 	return nil
 }
 
-// lockOrAwait acquires the global locks of the run's rows. If the global transaction may lock no more, it only waits for
+// lockOrAwait acquires the global locks of the run's rows. If the global transaction cannot lock them, it only waits for
 // their holders.
 func (q *Query) lockOrAwait(ctx context.Context, r *queryRun) (err error) {
 	locks := q.step.Locks
 	keys := locks.NotHeld(r.keys)
-	if locks.MayAcquire() {
+	mayAcquire := locks.MayAcquire()
+	if mayAcquire {
 		err = locks.AcquireUnlocked(ctx, keys, q.keepsLocks())
-	} else {
+	}
+	if !mayAcquire || locksDoNotFit(err) {
 		err = locks.AwaitDecided(ctx, keys, q.keepsLocks())
 	}
 	if _, waitsAfterRestart := errors.AsType[*rowlock.Taken](err); errors.Is(err, rm.ErrLockConflict) && !waitsAfterRestart {
 		err = fmt.Errorf("the query [%s] %w: %w", r.request.Query, errUndecided, err)
 	}
 	return err
+}
+
+// locksDoNotFit reports whether a SQL store has refused a key as too long, or a Redis store the number of locks. Only the
+// message tells these refusals from temporary ones, after which a query must not go without its locks.
+func locksDoNotFit(err error) bool {
+	if !errors.Is(err, rm.ErrRefused) {
+		return false
+	}
+	return strings.Contains(err.Error(), "longer than the column of the store") || strings.Contains(err.Error(), "row locks in one transaction")
 }
 
 func (q *Query) ranInSnapshot(r *queryRun) bool {

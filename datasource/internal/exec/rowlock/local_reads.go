@@ -20,6 +20,10 @@ type localReads struct {
 	// readers is the set of XIDs that may have entries in rows.
 	readers aging.Map[string, bool]
 	rows    aging.Map[readKey, rowRead]
+	// triggerTables lists, by XID, the changed tables whose triggers may have written other tables.
+	triggerTables aging.Map[string, []string]
+	// warnedOfUnknownWriter limits the warning of acceptsUnknownWriter to one message.
+	warnedOfUnknownWriter sync.Once
 }
 
 // readKey identifies a transaction's read of a row by the fingerprint of its primary key. If lookup is true, it
@@ -35,7 +39,7 @@ func (l *Locker) lookupKey(key uint64) readKey { return readKey{xid: l.xid(), ke
 
 // rowRead is the result of a read or a search. The zero value means that there was none.
 type rowRead struct {
-	query string
+	query, table string
 	// values is never changed in place, because local transactions share it.
 	values []columnValue
 	// found is the fingerprint of the row that a search has found, or 0.
@@ -43,6 +47,8 @@ type rowRead struct {
 	// exposed is true if other global transactions could change the row after the read. A second read then does not
 	// replace the values, because the application may still save the first ones.
 	exposed bool
+	// refused is true if a save has failed since the read. The application then loads the row again, and that read counts.
+	refused bool
 }
 
 // anyValue replaces the fingerprint of a column that FOR UPDATE has returned, and that may therefore be overwritten.
@@ -58,8 +64,8 @@ func (r rowRead) index(column string) int {
 }
 
 // after returns the knowledge after a query has read the columns. A query without values has locked them.
-func (r rowRead) after(query string, columns []string, values []uint64, exposed bool) rowRead {
-	next := rowRead{query: query, values: slices.Clone(r.values), exposed: r.exposed || exposed}
+func (r rowRead) after(query, table string, columns []string, values []uint64, exposed bool) rowRead {
+	next := rowRead{query: query, table: table, values: slices.Clone(r.values), exposed: r.exposed || exposed}
 	for i, name := range columns {
 		c := columnValue{name, anyValue}
 		if len(values) > 0 {
@@ -67,7 +73,7 @@ func (r rowRead) after(query string, columns []string, values []uint64, exposed 
 		}
 		if known := r.index(name); known < 0 {
 			next.values = append(next.values, c)
-		} else if !r.exposed || c.value == anyValue {
+		} else if !r.exposed || r.refused || c.value == anyValue {
 			next.values[known] = c
 		}
 	}
@@ -78,6 +84,7 @@ func (r rowRead) after(query string, columns []string, values []uint64, exposed 
 // global transactions from changing them.
 func (l *Locker) RememberRead(read ext.CheckRead, exposed bool) {
 	l.exposedReads = l.exposedReads || exposed
+	l.noteTriggers() // The query may have seen their effects, even if the local transaction rolls back.
 	m := &l.shared.reads
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,11 +92,11 @@ func (l *Locker) RememberRead(read ext.CheckRead, exposed bool) {
 	for _, table := range read.Tables {
 		for _, row := range table.Rows {
 			key := l.rowKey(row[0])
-			m.rows.PutBounded(key, m.rows.Get(key).after(read.Query, table.Columns, row[1:], exposed), heldPerGeneration)
+			m.rows.PutBounded(key, m.rows.Get(key).after(read.Query, table.Table, table.Columns, row[1:], exposed), heldPerGeneration)
 		}
 		for _, lookup := range table.Lookups {
 			if key := l.lookupKey(lookup[0]); m.rows.Get(key).query == "" {
-				m.rows.PutBounded(key, rowRead{query: read.Query, found: lookup[1]}, heldPerGeneration)
+				m.rows.PutBounded(key, rowRead{query: read.Query, table: table.Table, found: lookup[1], exposed: exposed}, heldPerGeneration)
 			}
 		}
 	}
@@ -133,6 +140,7 @@ func (l *Locker) checkLocalReads(ctx context.Context) error {
 	if !l.shared.reads.hasReader(l.xid()) {
 		return nil
 	}
+	l.noteTriggers()
 	l.readsAfterCommit = map[readKey]rowRead{}
 	own := ownChanges{locker: l}
 	for w := range l.journal.RowWrites(map[uint64]bool{}) {
@@ -143,10 +151,9 @@ func (l *Locker) checkLocalReads(ctx context.Context) error {
 		if stale == nil {
 			continue
 		}
-		// The application now knows that it must load the row again, so its next read counts.
 		key := l.rowKey(w.Row)
 		read := l.shared.reads.get(key)
-		read.exposed = false
+		read.refused = true
 		l.shared.reads.put(key, read)
 		return &staleWrite{error: &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, []ext.RowWrite{w})}}
 	}
@@ -158,7 +165,7 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 	key := l.rowKey(w.Row)
 	read := l.readOf(key)
 	if r := w.Reread; r != nil {
-		l.readsAfterCommit[key] = read.after(r.Query, r.Columns, r.Values, l.exposedReads)
+		l.readsAfterCommit[key] = read.after(r.Query, r.Table, r.Columns, r.Values, l.exposedReads)
 		return nil
 	}
 	if stale := l.checkLookups(ctx, w, read, own); stale != nil {
@@ -174,14 +181,14 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 			continue
 		}
 		known := &read.values[i].value
-		if *known == c.Before || (c.Overwrites && own.lead(ctx, w.Row, c.Name, *known, c.Before)) {
+		switch {
+		case *known != c.Before && !c.Overwrites:
+			own.add(w.Row, c.Name, c.Before, c.After)
+		case *known == c.Before, own.lead(ctx, w.Row, c.Name, *known, c.Before), own.acceptsUnknownWriter(ctx, read, w.Row, c.Name):
 			*known = c.After
-			continue
-		}
-		if c.Overwrites {
+		default:
 			return &ext.StaleWrite{Column: c.Name, Query: read.query}
 		}
-		own.add(w.Row, c.Name, c.Before, c.After)
 	}
 	if len(w.KeysBefore) == 0 || len(w.KeysAfter) == 0 { // After an insert or a delete, the values no longer apply.
 		read.values = nil
@@ -203,7 +210,7 @@ func (l *Locker) checkLookups(ctx context.Context, w ext.RowWrite, read rowRead,
 	}
 	for _, key := range w.KeysBefore {
 		lookup := l.readOf(l.lookupKey(key))
-		if lookup.query != "" && lookup.found != w.Row && !own.include(ctx, w.Row) {
+		if lookup.query != "" && lookup.found != w.Row && !own.include(ctx, w.Row) && !own.acceptsUnknownWriter(ctx, lookup, w.Row, "" /* column */) {
 			return &ext.StaleWrite{Query: lookup.query}
 		}
 	}
