@@ -68,7 +68,7 @@ type coordinatorServer struct {
 	// origin is Parts.Origin.
 	origin func(key string) string
 	// storeNotices is Opened.Notices.
-	storeNotices []operator.Warning
+	storeNotices func() []operator.Warning
 	// configWarnings is Parts.Warnings.
 	configWarnings func() []operator.Warning
 	// address is where clients and other nodes reach this server.

@@ -90,7 +90,9 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 // do not make "qiao doctor" fail. So an upgrade never forces operators to add a table, grant a privilege or rename a
 // resource.
 func (s *coordinatorServer) notices() (all []operator.Warning) {
-	all = append(all, s.storeNotices...)
+	if s.storeNotices != nil {
+		all = s.storeNotices()
+	}
 	namesakes := s.peers.Namesakes() // resource ids that two different databases share
 	for _, n := range namesakes[:min(len(namesakes), maxAliasWarnings)] {
 		all = append(all, namesakeNotice(n))

@@ -23,10 +23,10 @@ import (
 // dialect holds the SQL fragments and behavior that differ between MySQL (including MariaDB) and PostgreSQL.
 type dialect struct {
 	name string
-	// open creates a connection pool for SQL transactions that take up to timeout. A statement waits for a lock for at
+	// connector creates a connector for SQL transactions that take up to timeout. A statement waits for a lock for at
 	// most a fifth of timeout. passwordNow, if not nil, returns the password for
 	// each new connection.
-	open func(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error)
+	connector func(dsn string, timeout time.Duration, passwordNow func() string) (driver.Connector, error)
 	// ddl is the script that creates the tables.
 	ddl string
 	// literal appends text to dst as an SQL string literal.
@@ -123,7 +123,7 @@ var dialects = map[string]*dialect{
 
 var mysqlDialect = &dialect{
 	name:        "mysql",
-	open:        openMySQL,
+	connector:   mysqlConnector,
 	ddl:         schema.MySQL,
 	lockingJoin: true,
 	// The binary log must be synced too, because crash recovery rolls back transactions that are missing from it.
@@ -197,9 +197,9 @@ var mysqlDialect = &dialect{
 }
 
 var postgresqlDialect = &dialect{
-	name: "postgresql",
-	open: openPostgreSQL,
-	ddl:  schema.PostgreSQL,
+	name:      "postgresql",
+	connector: postgresqlConnector,
+	ddl:       schema.PostgreSQL,
 	revisionsQuery: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
 	revisionsLockClause: " OF q",
@@ -258,8 +258,17 @@ var postgresqlDialect = &dialect{
 	},
 }
 
-// openMySQL creates a connection pool for a DSN of go-sql-driver/mysql.
-func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
+// open creates a connection pool with the dialect's connector.
+func (d *dialect) open(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
+	connector, err := d.connector(dsn, timeout, passwordNow)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(connector), nil
+}
+
+// mysqlConnector creates a connector for a DSN of go-sql-driver/mysql.
+func mysqlConnector(dsn string, timeout time.Duration, passwordNow func() string) (driver.Connector, error) {
 	cfg, err := mysql.ParseDSN(dsn)
 	if err != nil {
 		return nil, err
@@ -293,7 +302,7 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 	setting := fmt.Sprintf("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"+
 		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, wait_timeout=%[2]d /*M!100300 , idle_transaction_timeout=%[3]d */",
 		seconds(timeout/5), seconds(2*timeout+maxIdleTime), seconds(2*timeout))
-	return sql.OpenDB(sessionConnector{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", groupConsistencySQL}}), nil
+	return sessionConnector{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", groupConsistencySQL}}, nil
 }
 
 // groupConsistencySQL makes a session in a MySQL replication group wait until its server has applied the group's commits.
@@ -356,8 +365,8 @@ func (c sessionConnector) configure(ctx context.Context, conn driver.ExecerConte
 	return nil
 }
 
-// openPostgreSQL creates a connection pool for a libpq URL or DSN.
-func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
+// postgresqlConnector creates a connector for a libpq URL or DSN.
+func postgresqlConnector(dsn string, timeout time.Duration, passwordNow func() string) (driver.Connector, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, err
@@ -379,7 +388,7 @@ func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string
 		return nil
 	}
 	setParameters := deferRuntimeParams(cfg)
-	return sql.OpenDB(connectorFor(cfg, timeout/5, stdlib.OptionAfterConnect(setParameters), stdlib.OptionBeforeConnect(setPassword))), nil
+	return connectorFor(cfg, timeout/5, stdlib.OptionAfterConnect(setParameters), stdlib.OptionBeforeConnect(setPassword)), nil
 }
 
 // deferRuntimeParams removes the runtime parameters from cfg, and returns a hook that sets them once a connection is open.

@@ -5,12 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// This file chooses the TLS level of the store's connections, once, before the store opens. DESIGN.md has the reasons.
+// This file chooses the TLS level of the store's connections before the store opens. DESIGN.md has the reasons.
 
 // tlsLevel says how well a connection to the database is protected. A higher level is stricter.
 type tlsLevel int
@@ -39,7 +40,7 @@ type tlsDemand struct {
 	minimum tlsLevel
 	// wanted is the level below which the operator gets a Notice.
 	wanted tlsLevel
-	// enforced is the level of all connections, if the database meets it at the start. It is less than wanted if only
+	// enforced is the level of all connections, as long as the database meets it. It is less than wanted if only
 	// old versions of the Java driver ask for more.
 	enforced tlsLevel
 }
@@ -56,21 +57,35 @@ type Notice struct{ Found, Remedy string }
 // not honoured. If the URL asks for TLS without making it mandatory, Negotiate connects to find out how much of that
 // demand the database meets. The notices are valid even if there is an error, which they may explain.
 func (u *URL) Negotiate(ctx context.Context) (dsn string, notices []Notice, err error) {
-	notices = u.parameterNotices()
 	best, err := u.probeHosts(ctx)
 	if err != nil {
-		return "", notices, u.dialect.explain(fmt.Errorf("%w: connect: %w", ErrConfig, err))
+		return "", u.Notices(), u.dialect.explain(fmt.Errorf("%w: connect: %w", ErrConfig, err))
 	}
-	level := min(best.level, u.demand.enforced)
+	u.negotiated = min(best.level, u.demand.enforced)
 	if best.obstacle != nil {
-		notices = append(notices, Notice{
-			Found: fmt.Sprintf("the database does not provide the TLS that store.db.url asks for (%s): the store uses %v",
-				strings.Join(strings.Fields(best.obstacle.Error()), " "), level),
-			Remedy: "give the database a certificate that can be verified, and enforce TLS with " + u.enforcingSpelling,
-		})
+		u.recordShortfall(u.negotiated, best.obstacle)
 	}
-	dsn, err = u.dsn(u.hosts, level)
-	return dsn, notices, err
+	dsn, err = u.dsn(u.hosts, u.negotiated)
+	return dsn, u.Notices(), err
+}
+
+// Notices returns the current notices. They differ from Negotiate's if the store has had to lower its TLS since.
+func (u *URL) Notices() []Notice {
+	notices := u.parameterNotices()
+	if n := u.shortfall.Load(); n != nil {
+		notices = append(notices, *n)
+	}
+	return notices
+}
+
+func (u *URL) recordShortfall(level tlsLevel, obstacle error) Notice {
+	n := Notice{
+		Found: fmt.Sprintf("the database does not provide the TLS that store.db.url asks for (%s): the store uses %v",
+			strings.Join(strings.Fields(obstacle.Error()), " "), level),
+		Remedy: "give the database a certificate that can be verified, and enforce TLS with " + u.enforcingSpelling,
+	}
+	u.shortfall.Store(&n)
+	return n
 }
 
 func (u *URL) parameterNotices() (notices []Notice) {
@@ -123,13 +138,17 @@ func (u *URL) probeHosts(ctx context.Context) (tlsSupport, error) {
 	return common, nil
 }
 
-// probeHost connects at the wanted level, and then at each lower level while TLS may be the cause of the failure.
 func (u *URL) probeHost(ctx context.Context, host string) (tlsSupport, error) {
 	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
-	support := tlsSupport{level: u.demand.wanted}
+	return u.tryLevels(ctx, u.demand.wanted, func(level tlsLevel) error { return u.ping(ctx, host, level) })
+}
+
+// tryLevels connects at the highest level, and then at each lower level while TLS may be the cause of the failure.
+func (u *URL) tryLevels(ctx context.Context, highest tlsLevel, connect func(tlsLevel) error) (tlsSupport, error) {
+	support := tlsSupport{level: highest}
 	for {
-		err := u.ping(ctx, host, support.level)
+		err := connect(support.level)
 		if err == nil || support.level == u.demand.minimum || ctx.Err() != nil || !mayBeCausedByTLS(err) {
 			return support, err
 		}
@@ -153,6 +172,9 @@ func (u *URL) ping(ctx context.Context, host string, level tlsLevel) error {
 // mayBeCausedByTLS reports whether a connection that failed with err might succeed at a lower level. A failed handshake
 // has no error type, so the other causes are ruled out. For example, a rejected password is not sent again without TLS.
 func mayBeCausedByTLS(err error) bool {
+	if perHost, ok := err.(interface{ Unwrap() []error }); ok { // from primaryConnector
+		return slices.ContainsFunc(perHost.Unwrap(), mayBeCausedByTLS)
+	}
 	const badHandshake = 1043 // MySQL's error number
 	if number := sqlerr.MySQLNumber(err); number != 0 {
 		return number == badHandshake

@@ -3,6 +3,7 @@ package sqldb
 import (
 	"database/sql"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -74,6 +75,27 @@ func (d urlTarget) expect(t *testing.T, query string, encrypted bool, notice str
 	return db
 }
 
+// running connects as a store does. The returned function connects again, and expects a notice, or none for "".
+func (d urlTarget) running(t *testing.T, query string) (reconnect func(notice string) error) {
+	u, err := ParseURL(d.kind, fmt.Sprintf("jdbc:%s://%s/%s?%s", d.kind, d.host, d.database, query), d.user, d.password)
+	require.NoError(t, err)
+	dsn, _, err := u.Negotiate(t.Context())
+	require.NoError(t, err)
+	var log strings.Builder
+	connector, err := newConnector(u.dialect, Config{DSN: dsn, URL: u, Timeout: time.Minute, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	require.NoError(t, err)
+	return func(notice string) error {
+		conn, err := connector.Connect(t.Context())
+		require.Equal(t, notice == "", log.Len() == 0, log.String())
+		require.Contains(t, log.String(), notice)
+		require.Contains(t, fmt.Sprint(u.Notices()), notice)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
+}
+
 func (d urlTarget) expectRefusal(t *testing.T, query, reason string) {
 	t.Helper()
 	_, _, err := d.connect(t, query)
@@ -100,17 +122,29 @@ func TestNegotiationWithMariaDB(t *testing.T) {
 	my.byOtherName().expectRefusal(t, "sslMode=VERIFY_IDENTITY"+ca, "localhost")
 	my.expectRefusal(t, "sslMode=VERIFY_CA"+stranger, "unknown authority")
 
+	plain := my.running(t, "")
+	verifying := maria.running(t, "useSsl=true"+ca)
+	mandatory := my.running(t, "sslMode=REQUIRED")
+	_, err := preferring.Exec("SET GLOBAL require_secure_transport = ON")
+	require.NoError(t, err)
+	require.NoError(t, plain(""))
+	require.NoError(t, verifying(""))
+
 	// Like an old server, this one offers TLS, but has no cipher in common with Go.
 	server.Kill()
+	require.Error(t, verifying(""), "an outage does not lower the level")
 	server.AddOptions("--tls-version=TLSv1.2", "--ssl-cipher=ECDHE-ECDSA-AES128-CCM")
 	server.Restart()
 	my.expect(t, "", false, "the store uses no TLS")
+	require.NoError(t, plain("the store uses no TLS"))
+	require.NoError(t, verifying("the store uses no TLS"))
+	require.Error(t, mandatory(""))
 
 	server.Kill()
 	server.AddOptions("--skip-ssl")
 	server.Restart()
 	require.NoError(t, preferring.Ping())
-	require.ErrorIs(t, demanding.Ping(), mysql.ErrNoTLS, "a demand that was met stays in force")
+	require.ErrorIs(t, demanding.Ping(), mysql.ErrNoTLS, "the DSN itself never accepts less")
 	my.expect(t, "", false, "")
 	my.expect(t, "useSSL=true&requireSSL=true", false, "does not support TLS")
 	my.expectRefusal(t, "sslMode=REQUIRED", "does not support TLS")
@@ -163,11 +197,13 @@ func TestNegotiationWithPostgreSQL(t *testing.T) {
 	several := pg
 	several.host = testenv.FreeAddress(t) + "," + pg.host
 	several.expect(t, "ssl=true"+ca, true, "")
+	failingOver := several.running(t, "ssl=true"+ca)
 	several.host += "," + pg.byOtherName().host
 	several.expect(t, "ssl=true"+ca, true, "for any host name")
 
 	server.Kill()
 	server.AddOptions("-c", "ssl=off")
 	server.Restart()
-	require.ErrorContains(t, demanding.Ping(), "refused TLS", "a demand that was met stays in force")
+	require.NoError(t, failingOver("refused TLS"))
+	require.ErrorContains(t, demanding.Ping(), "refused TLS", "the DSN itself never accepts less")
 }

@@ -24,6 +24,9 @@ type Config struct {
 	Type string
 	// DSN is a DSN of go-sql-driver/mysql, or a libpq URL or DSN. URL.Negotiate builds it from a JDBC URL.
 	DSN string
+	// URL, if not nil, is the URL whose Negotiate has returned DSN. It lets the store follow a failover to a server with
+	// weaker TLS, unless the URL makes its TLS mandatory.
+	URL *URL
 	// CreateTables makes Open create missing tables, with the scripts in script/server/db. Otherwise the tables must
 	// exist.
 	CreateTables bool
@@ -138,10 +141,11 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 
-	db, err := d.open(cfg.DSN, cfg.Timeout, cfg.PasswordNow)
+	connector, err := newConnector(d, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the DSN: %w", ErrConfig, err)
 	}
+	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(cfg.Connections + 1)
 	db.SetMaxIdleConns(cfg.Connections + 1)
 	db.SetConnMaxIdleTime(maxIdleTime)

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -23,6 +24,10 @@ type URL struct {
 	enforcingSpelling string
 	// dsn returns the Go driver's DSN for some of the hosts.
 	dsn func(hosts []string, level tlsLevel) (string, error)
+	// negotiated is the level that Negotiate has chosen.
+	negotiated tlsLevel
+	// shortfall describes the latest failure to meet the demand, or is nil.
+	shortfall atomic.Pointer[Notice]
 }
 
 // ParseURL reads the settings that Seata's users already have: the database type, the JDBC URL, the user and the

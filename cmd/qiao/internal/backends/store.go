@@ -69,16 +69,14 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	place := protocol.HideCredentials(db.URL) // some Java drivers accept credentials in the URL
 	dsn, urlNotices, err := url.Negotiate(ctx)
-	var notices []operator.Warning
 	for _, n := range urlNotices {
 		logger.Warn(n.Found, "url", place, "remedy", n.Remedy)
-		notices = append(notices, operator.Warning{Node: address, Found: n.Found, Remedy: n.Remedy})
 	}
 	if err != nil {
 		return daemon.Opened{}, fmt.Errorf("open the store in %s: %w", place, err)
 	}
 	store, err := sqldb.Open(ctx, sqldb.Config{
-		Type: kind, DSN: dsn, PasswordNow: passwordReader(db.PasswordFile, password), CreateTables: db.CreateTables,
+		Type: kind, DSN: dsn, URL: url, PasswordNow: passwordReader(db.PasswordFile, password), CreateTables: db.CreateTables,
 		Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease, Logger: logger,
 	})
 	if err != nil {
@@ -89,6 +87,12 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	logger.Info("the store is open", "url", place, "worker", store.WorkerID(), "transactions", store.Stats().Globals)
 	history := func() archive.Store { return store.Archive(db.CreateTables) }
+	notices := func() (all []operator.Warning) {
+		for _, n := range url.Notices() {
+			all = append(all, operator.Warning{Node: address, Found: n.Found, Remedy: n.Remedy})
+		}
+		return all
+	}
 	return daemon.Opened{Store: store, Worker: store.WorkerID, Place: place, Archive: history, Notices: notices}, nil
 }
 
