@@ -2,43 +2,60 @@ package peers
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// A phase-two request for a database on localhost may go to another application at the same IP address. Behind a load
-// balancer, all machines have the same address. This file tells them apart by the databases that Go clients report,
-// and warns if such a request is sent nevertheless.
+// A phase-two request for a database on localhost may go to another application at the same IP address, which behind a
+// load balancer may be another machine. It may also go to any replica of the same application, because replicas may reach
+// one database through local proxies. This file tells the machines apart by the databases that Go clients report, and
+// warns if a request goes to another application nevertheless.
 
-// recordApart notes which other applications at c's address have a different database on localhost. The note outlives
-// their connections, because c can get their requests only when they are gone. The caller must hold the registry's lock.
+// maxApart limits Channel.apart, which grows with each connection of another client.
+const maxApart = 10_000
+
+// recordApart notes which clients have a different database on localhost than c. The note outlives their connections,
+// because c can get their requests only when they are gone. The caller must hold the registry's lock.
 func (c *Channel) recordApart(resource string) {
 	if !isLocal(resource) {
 		return
 	}
 	for _, other := range c.registry.locatedChannels(resource) {
-		neighbours := other.hostKey.ip == c.hostKey.ip && other.hostKey.application != c.hostKey.application
-		if neighbours && c.locations[resource].isNamesake(other.locations[resource]) {
-			c.markApart(other, resource)
-			other.markApart(c, resource)
+		if other.hostKey.ip == c.hostKey.ip || other.hostKey.application == c.hostKey.application {
+			c.updateApart(other, resource)
+			other.updateApart(c, resource)
 		}
 	}
 }
 
-func (c *Channel) markApart(other *Channel, resource string) {
-	if c.apart == nil {
-		c.apart = make(map[applicationResource]string)
+func (c *Channel) updateApart(other *Channel, resource string) {
+	key := c.apartKeyOf(other.Identity().ClientID, resource)
+	own, theirs := c.locations[resource], other.locations[resource]
+	if own.identity() == theirs.identity() { // for example, the other client has followed a failover
+		delete(c.apart, key)
 	}
-	c.apart[applicationResource{other.hostKey.application, resource}] = c.locations[resource].identity()
+	if !own.isNamesake(theirs) {
+		return
+	}
+	if c.apart == nil || len(c.apart) >= maxApart {
+		c.apart = make(map[apartKey]string)
+	}
+	c.apart[key] = own.identity()
 }
 
-// applicationResource identifies the database that one application knows by a resource ID.
-type applicationResource struct{ application, resource string }
+// apartKey identifies the database that an owner knows by a resource ID. The owner is another application, or the client
+// ID of a replica of the channel's own application.
+type apartKey struct{ owner, resource string }
 
-// isApartFrom reports whether c is known to have another database than the application of clientID. The caller must
-// hold the registry's lock.
+func (c *Channel) apartKeyOf(clientID, resource string) apartKey {
+	if application, _ := splitClientID(clientID); application != c.hostKey.application {
+		return apartKey{application, resource}
+	}
+	return apartKey{clientID, resource}
+}
+
+// isApartFrom reports whether c is known to have another database than clientID. The caller must hold the registry's lock.
 func (c *Channel) isApartFrom(clientID, resource string) bool {
 	if len(c.apart) == 0 {
 		return false
 	}
-	application, _ := splitClientID(clientID)
-	identity, marked := c.apart[applicationResource{application, resource}]
+	identity, marked := c.apart[c.apartKeyOf(clientID, resource)]
 	return marked && identity == c.locations[resource].identity()
 }
 

@@ -155,9 +155,9 @@ type Channel struct {
 	preset string
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
-	// apart records the applications whose database on localhost is known not to be this client's. The value is the identity
+	// apart records the clients whose database on localhost is known not to be this client's. The value is the identity
 	// of this client's database at that time. See recordApart.
-	apart map[applicationResource]string
+	apart map[apartKey]string
 	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.
 	unnamed bool
 	// hasUnregistered is set once the client has called Unregister.
