@@ -153,11 +153,7 @@ func TestBalancerAndLocalUsers(t *testing.T) {
 func TestBalancerAndAccounts(t *testing.T) {
 	t.Parallel()
 	testenv.Integration(t)
-	l, err := net.Listen("tcp", "127.0.0.2:0")
-	if err != nil {
-		testenv.Missing(t, "the loopback address 127.0.0.2", "on macOS, run: sudo ifconfig lo0 alias 127.0.0.2")
-	}
-	require.NoError(t, l.Close())
+	testenv.NeedLoopback(t, "127.0.0.2")
 	server := testenv.Qiao(t)
 	direct := &operator.Client{Server: server.Address()}
 	balanced := &operator.Client{Server: testenv.HAProxy(t, server.Address(), "source 127.0.0.2")}

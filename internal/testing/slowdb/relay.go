@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -62,10 +64,9 @@ func Start(t testing.TB, driver, dsn string) (r *Relay, relayedDSN string) {
 	require.NoError(t, err)
 	relayed.Host = r.address()
 	// These parameters would override the URL's host, and bypass the relay.
-	query := relayed.Query()
-	query.Del("host")
-	query.Del("port")
-	relayed.RawQuery = query.Encode()
+	isAddress := func(pair string) bool { return strings.HasPrefix(pair, "host=") || strings.HasPrefix(pair, "port=") }
+	// url.Values would write a space as "+", which pgx reads as a plus sign.
+	relayed.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(relayed.RawQuery, "&"), isAddress), "&")
 	return r, relayed.String()
 }
 
