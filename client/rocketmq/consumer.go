@@ -9,6 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -18,13 +19,15 @@ import (
 //   - With Send: the context carries no transaction, because the message is delivered only after the decision to
 //     commit. Begin a new transaction with tm.Run if the handler needs one.
 //
+// Writes outside of a transaction respect global locks, like those of a saga's step.
+//
 // The context also continues the sender's trace, if OpenTelemetry's global propagator is set in both processes and ctx
 // has no span yet.
 //
 // An error means that the message carries an invalid XID, or the XID of a coordinator that policy does not allow.
 // Redelivering the message does not help.
 func Context(ctx context.Context, m *primitive.MessageExt, policy carry.Policy) (context.Context, error) {
-	ctx = xid.NewContext(ctx, "")
+	ctx = xid.NewContext(sqlctx.Callback(ctx), "")
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = otel.GetTextMapPropagator().Extract(ctx, propagation.MapCarrier(m.GetProperties()))
 	}

@@ -197,9 +197,10 @@ func (p *Producer) SendNow(ctx context.Context, m *primitive.Message) (*primitiv
 			m.RemoveProperty(key)
 		}
 	}
-	if call, ok := carry.From(ctx); ok {
-		m.WithProperty(xid.Key, call.XID)
-		m.WithProperty(xid.KeyBranchType, call.BranchType)
+	// A Run in a saga's step sends the saga's XID, because the Run's own transaction may end before the message arrives.
+	if x := xid.FromContext(ctx); x != "" {
+		m.WithProperty(xid.Key, x)
+		m.WithProperty(xid.KeyBranchType, xid.BranchType(ctx))
 	}
 	return p.sendToBroker(ctx, m)
 }
