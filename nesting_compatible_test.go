@@ -5,10 +5,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -17,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -346,4 +349,103 @@ func TestConcurrentStepsAndActionsDoNotRefuseEachOther(t *testing.T) {
 		running.Wait()
 		assert.Equal(t, workers*rounds*writesPerRound, w.balance(t, row))
 	})
+}
+
+func TestAStepContinuesAfterAnImplicitCommit(t *testing.T) {
+	w := newWorld(t, impatient("mysql", testenv.MariaDB(t)))
+	row := w.newRow(t)
+	body := w.localTx(add(row, 1), statement("CREATE TABLE IF NOT EXISTS extra (n INT)"), add(row, 1))
+	assert.NoError(t, w.inStep(t, sequence(body, w.run(body))))
+	assert.ErrorIs(t, w.inStep(t, w.run(body, decline)), tm.ErrHeuristic)
+
+	rollBack := w.hold(t, add(row, 10))
+	assert.ErrorIs(t, w.inStep(t, body), qiao.ErrLockConflict, "the implicit commit checks the locks")
+	rollBack()
+	assert.Equal(t, 6, w.balance(t, row))
+}
+
+func TestAStepGetsTheResultsOfTheDriver(t *testing.T) {
+	w := newWorld(t, impatient("mysql", testenv.MariaDB(t)))
+	first, second := w.newRow(t), w.newRow(t)
+	t.Run("row count beside a literal", func(t *testing.T) {
+		var text string
+		require.NoError(t, w.inStep(t, w.localTx(add(first, 1), func(ctx context.Context, tx outbox.Execer) error {
+			return tx.(*sql.Tx).QueryRowContext(ctx, "SELECT CONCAT('row_count()=', ROW_COUNT())").Scan(&text)
+		})))
+		assert.Equal(t, "row_count()=1", text)
+	})
+	t.Run("deadlock", func(t *testing.T) {
+		var locked, running sync.WaitGroup
+		locked.Add(2)
+		meet := func(context.Context, outbox.Execer) error {
+			locked.Done()
+			locked.Wait()
+			return nil
+		}
+		var result outcome
+		running.Go(func() { result.set(w.inStep(t, w.localTx(add(first, 1), meet, add(second, 1)))) })
+		result.set(w.inStep(t, w.localTx(add(second, 1), meet, add(first, 1))))
+		running.Wait()
+		assert.IsType(t, new(mysql.MySQLError), result.get(t))
+	})
+}
+
+func TestAStepChangesMoreRowsThanABranchCan(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	w.setUp(t, "CREATE TABLE a_big (id TEXT NOT NULL PRIMARY KEY)")
+	row := w.newRow(t)
+	// The keys take 9 MB, which is more than a request to the coordinator can hold.
+	insert := statement("WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 900) " +
+		"INSERT INTO a_big SELECT i || hex(zeroblob(5000)) FROM s")
+	body := w.localTx(add(row, 1), insert, statement("INSERT INTO a_big VALUES ('last')"))
+
+	rollBack := w.hold(t, add(row, 10))
+	assert.ErrorIs(t, w.inStep(t, body), qiao.ErrLockConflict)
+	rollBack()
+	require.NoError(t, w.inStep(t, body))
+	assert.Equal(t, 901, w.number(t, "SELECT count(*) FROM a_big"))
+}
+
+func TestRunUsesALocalTransactionOfItsStep(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	row := w.newRow(t)
+	runOnTx := func(parts ...work) work {
+		return func(ctx context.Context, tx outbox.Execer) error {
+			return w.q.Run(ctx, "run", func(ctx context.Context) error { return sequence(parts...)(ctx, tx) })
+		}
+	}
+	ignore := new(outcome).absorb
+	assert.NoError(t, w.inStep(t, w.localTx(add(row, 1), runOnTx(add(row, 1)), ignore(runOnTx(statement("SELECT 1"), decline)))))
+	assert.ErrorContains(t, w.inStep(t, w.localTx(ignore(runOnTx(add(row, 10), decline)))), "begin it inside Run")
+	assert.Equal(t, 2, w.balance(t, row))
+
+	commit := func(_ context.Context, tx outbox.Execer) error { return tx.(*sql.Tx).Commit() }
+	assert.ErrorIs(t, w.inStep(t, w.localTx(runOnTx(add(row, 1), commit, decline))), tm.ErrHeuristic)
+}
+
+func TestACompensationWaitsLongerThanLockWait(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t)})
+	row := w.newRow(t)
+	undos := []work{add(row, 1), w.localTx(add(row, 1)), w.localTx(add(w.newRow(t), 1), add(row, 1))}
+	rollBack := w.hold(t, add(row, 10))
+	var result outcome
+	var running sync.WaitGroup
+	for _, undo := range undos {
+		running.Go(func() { _ = w.codeSaga(w.standalone, nothing, result.absorb(undo), decline)(t.Context(), w.db) })
+	}
+	for range 2 { // Each step waits for LockWait.
+		assert.ErrorIs(t, w.inStep(t, add(row, 100)), qiao.ErrLockConflict)
+	}
+	rollBack()
+	running.Wait()
+	assert.NoError(t, result.get(t))
+	assert.Equal(t, len(undos), w.balance(t, row))
+}
+
+func TestRunInAStepWarnsOfALocalTable(t *testing.T) {
+	var log syncbuf.Buffer
+	w := newWorld(t, qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "account", Log: slog.New(slog.NewTextHandler(&log, nil))})
+	require.NoError(t, w.inStep(t, w.run(add(w.newRow(t), 1))))
+	assert.Contains(t, log.String(), "remove the table from LocalTables")
 }

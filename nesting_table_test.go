@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // This file tests the table "Modes inside each other" of docs/transactions.md.
@@ -264,4 +265,23 @@ func (c nestingCase) check(t *testing.T, w *world, outer outerMode, inner innerW
 	if inner.name == "message" {
 		assert.Equal(t, kept, w.number(t, "SELECT count(*) FROM qiao_outbox WHERE topic = '%d'", row))
 	}
+}
+
+func TestAFailedRunInAStepThatHasJoinedATransaction(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		ignore := new(outcome).absorb
+		aroundStep := func(step work) error {
+			return w.runToEnd(t, add(row, 1), ignore(w.codeSaga(w.standalone, step, nothing, nothing)))(t.Context(), w.db)
+		}
+		assert.ErrorIs(t, aroundStep(w.run(add(row, 10), decline)), tm.ErrRollbackOnly)
+		assert.ErrorIs(t, aroundStep(w.run(w.remote(add(row, 10)), decline)), tm.ErrRollbackOnly)
+		assert.ErrorIs(t, aroundStep(w.run(add(row, 10), func(context.Context, outbox.Execer) error { panic("bug") })), tm.ErrRollbackOnly)
+		assert.Zero(t, w.balance(t, row))
+
+		assert.NoError(t, aroundStep(w.run(statement("SELECT n FROM account"), w.remote(nothing), decline)), "it has not written")
+		assert.NoError(t, aroundStep(w.run(ignore(w.run(add(row, 10), decline)))), "the step's outermost Run decides")
+		assert.Equal(t, 12, w.balance(t, row))
+	})
 }

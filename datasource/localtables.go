@@ -45,14 +45,15 @@ func (s *strictConnector) CheckGlobalWrite(ctx context.Context, query string) er
 	if len(s.localTables) == 0 || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil
 	}
-	if xid.EnclosingSaga(ctx) != "" { // A saga's step may write to local tables, with or without Run.
-		return nil
-	}
 	tables, _ := sqlparse.WrittenTables(s.dialect, query)
 	i := slices.IndexFunc(tables, s.localTables.has)
 	if i < 0 {
 		return nil
 	}
-	return s.report(ctx, fmt.Errorf("a global transaction writes to the local table %s", tables[i]), sqlCallers(),
+	err := s.report(ctx, fmt.Errorf("a global transaction writes to the local table %s", tables[i]), sqlCallers(),
 		"remove the table from LocalTables, or use the context of tm.Suspend if the write should survive a rollback")
+	if xid.EnclosingSaga(ctx) != "" { // A saga's step may write to local tables, so its Run gets only the warning.
+		return nil
+	}
+	return err
 }

@@ -2,6 +2,7 @@ package tm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -11,12 +12,15 @@ import (
 )
 
 // errIrreversible is added to the error of a Run in a saga step whose rollback has missed a statement.
-var errIrreversible = fmt.Errorf("%w: the rollback has not undone a statement that AT does not support, which the log names; "+
+var errIrreversible = fmt.Errorf("%w: the rollback has not undone a write that AT could not protect; "+
 	"undo it in the step's compensation, and do not return saga.NotDone", ErrHeuristic)
 
 // join runs fn as a part of the transaction that ctx carries. If that transaction is a saga, fn's writes would not
 // become branches, so fn gets a transaction of its own within the saga.
 func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
+	if xid.ActiveType(ctx) == xid.TypeAT && inflight.IsStep(ctx, xid.Active(ctx)) {
+		return m.joinInStep(ctx, opts, fn)
+	}
 	if xid.ActiveType(ctx) != xid.TypeSaga || m.Degraded() {
 		return fn(ctx)
 	}
@@ -32,6 +36,29 @@ func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Co
 	})
 	if err != nil && scope.Irreversible() {
 		return joinErrors(nonRetryable(err), errIrreversible)
+	}
+	return err
+}
+
+// joinInStep runs fn in a step of a saga that has no coordinator, and whose steps have joined a surrounding transaction.
+// A separate transaction would wait for that transaction's locks. So if fn fails after a write, the surrounding
+// transaction must roll back.
+func (m *Manager) joinInStep(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
+	hasWritten := inflight.ScopeOf(ctx).WatchWork()
+	failure := errors.New("the function panicked")
+	defer func() {
+		if failure == nil || !hasWritten() {
+			return
+		}
+		cause := fmt.Errorf("a Run in a saga step failed after a write (start the saga outside of the transaction to undo only that Run): %w", failure)
+		if preventErr := m.preventCommit(ctx, cause); preventErr != nil {
+			err = errors.Join(err, preventErr)
+		}
+	}()
+	err = fn(inflight.WithStep(ctx, ""))
+	failure = nil
+	if err != nil && opts.rollsBack(err) {
+		failure = err
 	}
 	return err
 }

@@ -143,6 +143,9 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 			err = errors.New("the function panicked")
 			_, _ = tx.rollback(ctx, err, false /* slow */)
 		}
+		if s, _ := tx.current(); s.rollsBack() {
+			tx.scope.MarkRolledBack()
+		}
 		tx.end()
 		tx.stopTasks(ctx)
 		tx.complete(ctx, err)

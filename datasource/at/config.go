@@ -148,3 +148,11 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
+
+// compensationWait returns how long a saga's compensation waits for a row, or zero if the user has chosen the waits.
+func (c Config) compensationWait() time.Duration {
+	if c.LockWait > 0 || c.HoldWait > 0 {
+		return 0
+	}
+	return time.Minute // the default timeout of the transaction that holds the row
+}

@@ -56,8 +56,8 @@ type Scope struct {
 	// unawaited is true if the handler's caller may continue without waiting for it.
 	// See MarkUnawaited.
 	unawaited atomic.Bool
-	// irreversible is set by MarkIrreversible.
-	irreversible atomic.Bool
+	// irreversible is set by MarkIrreversible, and rolledBack by MarkRolledBack.
+	irreversible, rolledBack atomic.Bool
 
 	// mu guards the fields below.
 	mu      sync.Mutex
@@ -206,16 +206,6 @@ func ScopeOf(ctx context.Context) *Scope {
 	}
 	return findInitiator(x)
 }
-
-// MarkIrreversible records that the scope may have made a write that no rollback undoes.
-func (s *Scope) MarkIrreversible() {
-	if s != nil {
-		s.irreversible.Store(true)
-	}
-}
-
-// Irreversible reports whether MarkIrreversible was called.
-func (s *Scope) Irreversible() bool { return s != nil && s.irreversible.Load() }
 
 // HandlerXID returns the XID of the transaction that the handler of ctx serves, even if ctx has suspended that
 // transaction. It returns "" outside a handler.

@@ -5,10 +5,11 @@ package sqlctx
 import "context"
 
 type (
-	globalLocksKey struct{}
-	bookkeepingKey struct{}
-	callbackKey    struct{}
-	dirtyKey       struct{}
+	globalLocksKey  struct{}
+	bookkeepingKey  struct{}
+	callbackKey     struct{}
+	compensationKey struct{}
+	dirtyKey        struct{}
 )
 
 // WithGlobalLocks returns a context that overrides datasource.Config.GlobalLocks for
@@ -32,6 +33,15 @@ func Callback(ctx context.Context) context.Context {
 
 // IsCallback reports whether ctx was marked by Callback.
 func IsCallback(ctx context.Context) bool { return ctx.Value(callbackKey{}) != nil }
+
+// Compensation returns a context for a saga's compensation. Its writes wait longer for global locks, because its failure
+// stops the saga.
+func Compensation(ctx context.Context) context.Context {
+	return context.WithValue(ctx, compensationKey{}, true)
+}
+
+// IsCompensation reports whether ctx was marked by Compensation.
+func IsCompensation(ctx context.Context) bool { return ctx.Value(compensationKey{}) != nil }
 
 // AllowDirty returns a context whose queries may see values that a global
 // transaction can still roll back. They are exempt from datasource.LockReads, which

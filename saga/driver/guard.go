@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/action"
@@ -47,7 +48,7 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 	if c.Compensates != "" {
 		// Only a step with a compensation may make compensable calls. A compensation
 		// is never undone, so it may make them too.
-		ctx = t.Compensated(ctx)
+		ctx = t.Compensated(sqlctx.Compensation(ctx))
 	}
 	c.XID = t.XID
 	ctx, cancel := context.WithTimeout(context.WithValue(sqlctx.Callback(ctx), callKey{}, c), t.InvokeTimeout)
@@ -56,6 +57,8 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
 	} else if xid.Owner(ctx) == "" {
 		ctx = xid.NewContext(ctx, "") // This makes a strict data source accept the step's writes although there is no XID.
+	} else if xid.ActiveType(ctx) == xid.TypeAT {
+		ctx = inflight.WithStep(ctx, xid.Active(ctx))
 	}
 	call := func() error { return t.Protect(c.Instance, description, func() error { return run(ctx) }) }
 	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil { // This acts only in tests.

@@ -50,7 +50,7 @@ func newCachedConn(ctx context.Context, c rm.Coordinator, name string, db sqlx.S
 // ExecCtx executes a write and deletes the cache keys. In AT mode, it also arranges for the keys to be deleted again
 // after a rollback.
 func (c cachedConn) ExecCtx(ctx context.Context, exec sqlc.ExecCtxFn, keys ...string) (sql.Result, error) {
-	if xid.FromContext(ctx) != "" && xid.BranchType(ctx) == xid.TypeAT {
+	if xid.ActiveType(ctx) == xid.TypeAT {
 		if err := c.evict.Try(ctx, eviction{keys}); err != nil {
 			return nil, err
 		}

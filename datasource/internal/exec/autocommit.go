@@ -28,7 +28,7 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	// be polled.
 	poller := sidepool.Poller{
 		For:      "global locks",
-		Wait:     scope.Timeout.LimitWait(s.LockWait),
+		Wait:     scope.Timeout.LimitWait(max(s.LockWait, scope.LongWait)),
 		Interval: s.LockPoll,
 		Retry:    c.isConcurrencyConflict,
 	}

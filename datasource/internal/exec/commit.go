@@ -31,6 +31,9 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		t.pendingWrite.Done(err)
 	}()
 	defer t.detach()
+	if err := t.checkGuests(); err != nil {
+		return t.abort(err)
+	}
 
 	changed := len(t.journal.Changes()) > 0
 	// A MySQL replication group may have rolled the transaction back unnoticed. The
@@ -66,7 +69,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkLocks returns an error if another global transaction holds a row that this locks-only transaction has changed.
+// checkLocks returns an error if another global transaction holds a row that this transaction has changed.
 func (t *Tx) checkLocks(ctx context.Context) error {
 	scope := t.state.Scope()
 	if scope.Tolerant && t.conn.source.Optional.Disconnected() {

@@ -69,6 +69,7 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	}
 	if c.tx != nil {
 		c.tx.joinable = false // if the transaction joined later, no image would cover this statement
+		c.tx.noteGuest(ctx, query)
 		if !scope.Protected() {
 			c.tx.noteBypass()
 		}

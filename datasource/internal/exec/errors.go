@@ -81,13 +81,14 @@ func (deadlockVictim) Is(target error) bool {
 }
 
 // markDeadlock wraps a database deadlock error in deadlockVictim, so that callers can retry it like a deadlock on
-// global locks. With BareDeadlockErrors, it unwraps err down to the driver's own error instead. Other errors are
-// returned unchanged.
+// global locks. With BareDeadlockErrors, and in a local transaction of a saga step or TCC function, it unwraps err down
+// to the driver's own error instead. Other errors are returned unchanged.
 func (c *Conn) markDeadlock(err error) error {
 	if err == nil || !c.dialect.Classify(err).Is(dialect.Victim) {
 		return err
 	}
-	if !c.source.BareDeadlockErrors {
+	inCallback := c.tx != nil && c.tx.state.Scope().Callback()
+	if !c.source.BareDeadlockErrors && !inCallback {
 		return deadlockVictim{err}
 	}
 	for c.dialect.Classify(errors.Unwrap(err)).Is(dialect.Victim) {

@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-var rowCountCall = regexp.MustCompile(`(?i)\b(row_count|changes)\s*\(\s*\)`)
+// rowCountCall matches a call that asks for the row count. It also matches string literals, to skip them.
+var rowCountCall = regexp.MustCompile(`(?is)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\b(row_count|changes)\s*\(\s*\)`)
 
 // asksAboutLastWrite reports whether st calls a function such as MySQL's ROW_COUNT, which would describe one of the
 // statements that AT has sent after c.lastWrite.
@@ -31,7 +32,12 @@ func (c *Conn) inlineRowCount(scope Scope, r Request) Request {
 		return r
 	}
 	inlined := r
-	inlined.SQL = rowCountCall.ReplaceAllString(r.SQL, strconv.FormatInt(count, 10))
+	inlined.SQL = rowCountCall.ReplaceAllStringFunc(r.SQL, func(match string) string {
+		if !strings.HasSuffix(match, ")") {
+			return match
+		}
+		return strconv.FormatInt(count, 10)
+	})
 	inlined.Parsed, err = c.parseCached(inlined.SQL)
 	if err != nil {
 		return r

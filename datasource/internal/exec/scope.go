@@ -28,10 +28,14 @@ func (s *Source) scope(ctx context.Context) Scope {
 	if set || !s.ChecksCallbacks || sqlctx.IsBookkeeping(ctx) {
 		return Scope{}
 	}
-	if xid.Owner(ctx) != "" || sqlctx.IsCallback(ctx) {
-		return Scope{LocksOnly: true, Tolerant: true, Timeout: inflight.CallerTimeoutOf(ctx)}
+	if xid.Owner(ctx) == "" && !sqlctx.IsCallback(ctx) {
+		return Scope{}
 	}
-	return Scope{}
+	callback := Scope{LocksOnly: true, Tolerant: true, Timeout: inflight.CallerTimeoutOf(ctx)}
+	if sqlctx.IsCompensation(ctx) {
+		callback.LongWait = s.CompensationWait
+	}
+	return callback
 }
 
 // Protects reports whether work that begins with ctx must go through the executor, because it belongs to a global
@@ -50,7 +54,7 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	}
 	// Only the error is needed. Global returns wrap.ErrMismatch if ctx carries an
 	// XID other than that of the local transaction.
-	if _, err := wrap.Global(ctx, true /* inLocalTx */, c.tx.state.Scope().XID); err != nil {
+	if _, err := wrap.Global(ctx, true /* inLocalTx */, c.tx.state.Scope().XID); err != nil && c.tx.guestOf(ctx) == nil {
 		return Scope{}, err
 	}
 	switch respect, set := sqlctx.GlobalLocks(ctx); {

@@ -3,6 +3,7 @@ package exec
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -27,7 +28,10 @@ import (
 // tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning. An
 // obstacle is the reason why a statement cannot be protected.
 
-var errManualControl = errors.New("a statement such as BEGIN or LOCK TABLES controls its transaction; use BeginTx")
+var (
+	errManualControl = errors.New("a statement such as BEGIN or LOCK TABLES controls its transaction; use BeginTx")
+	errEndedByText   = errors.New("a statement such as CREATE TABLE commits its local transaction; run that statement before BeginTx")
+)
 
 // enterTolerant returns scope if a text must go through the executor, and otherwise the unprotected scope.
 func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Scope, error) {
@@ -41,6 +45,11 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 	if needed {
 		return scope, c.lockDatabaseFirst()
 	}
+	if obstacle != nil && c.tx != nil && c.commitsByText(query) {
+		if err := c.tx.beforeTextCommit(ctx, query); err != nil {
+			return Scope{}, err
+		}
+	}
 	if obstacle != nil && c.mayWrite(query) {
 		c.reportBypass(ctx, scope, c.summarize(query), obstacle)
 	}
@@ -51,6 +60,9 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (needed bool, obstacle error) {
 	if c.tx == nil && c.ManuallyControlled() {
 		return false, errManualControl
+	}
+	if c.tx != nil && c.tx.endedByText {
+		return false, errEndedByText
 	}
 	if scope.LocksOnly && c.source.Optional.Disconnected() {
 		return false, rm.ErrUnavailable
@@ -78,6 +90,33 @@ func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (ne
 		needed = needed || !scope.LocksOnly || plan.Protected(st) || st.Savepoint.Verb != 0 || c.asksAboutLastWrite(scope, st)
 	}
 	return needed, nil
+}
+
+// commitsByText reports whether a text commits the open transaction.
+func (c *Conn) commitsByText(query string) bool {
+	switch sqlparse.Verb(c.dialect.ID(), query) {
+	case "ROLLBACK", "ABORT", "XA":
+		return false
+	case "BEGIN", "START":
+		return !c.caps.TransactionalDDL
+	}
+	return c.session.EndsTransaction(query)
+}
+
+// beforeTextCommit must be called before a text commits the transaction. It checks the locks of the changes so far,
+// which no rollback can undo afterwards.
+func (t *Tx) beforeTextCommit(ctx context.Context, query string) error {
+	if !t.journal.Keys().Empty() {
+		if err := t.checkLocks(ctx); err != nil {
+			return fmt.Errorf("check the global locks before a statement that commits: %w", err)
+		}
+		if scope := t.state.Scope(); !scope.LocksOnly {
+			t.conn.reportBypass(ctx, scope, t.conn.summarize(query), errEndedByText)
+		}
+	}
+	t.journal = journal.New(&t.conn.source.Config)
+	t.endedByText = true
+	return nil
 }
 
 // lockDatabaseFirst begins an unused SQLite transaction again, with the write lock. AT reads rows before it changes
@@ -127,6 +166,9 @@ func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call
 	t := c.tx
 	if t == nil || t.state.Failed() || !plan.Writes(call.Request.Parsed) {
 		return c.dispatch(ctx, scope, call, unproven)
+	}
+	if scope.LocksOnly && t.journal.Overflow != nil { // This bounds the memory of a bulk load.
+		return Result{}, t.journal.Overflow
 	}
 	if t.state.Restartable() {
 		result, err := c.dispatch(ctx, scope, call, unproven)

@@ -41,6 +41,10 @@ type Tx struct {
 	startsWithWrite bool
 	// tolerantSavepoints counts the savepoints that tryProtected has set.
 	tolerantSavepoints int
+	// endedByText is set if a statement has committed a tolerant transaction, as DDL does on MySQL.
+	endedByText bool
+	// guests lists the Runs that have written in the transaction although it is not their branch; see guestrun.go.
+	guests []*inflight.Scope
 
 	// driverTx is the current database transaction.
 	driverTx DriverTx

@@ -193,3 +193,21 @@ func (s Set) Without(drop func(row Row, shared bool) bool) Set {
 	}
 	return join(parts, rest(exclusive, false /* shared */))
 }
+
+// Chunks divides the rows into exclusive sets whose keys take about size bytes each.
+func (s Set) Chunks(size int) (chunks []Set) {
+	if len(s.text) <= size {
+		return []Set{Exclusive(s.text)}
+	}
+	for i := range len(s.text)/size + 1 {
+		offset := 0
+		chunk := s.Filter(func(row Row) bool {
+			offset += len(row.Key) + 1
+			return offset/size == i
+		})
+		if !chunk.Empty() {
+			chunks = append(chunks, chunk)
+		}
+	}
+	return chunks
+}

@@ -23,3 +23,11 @@ func TestRows(t *testing.T) {
 	assert.Equal(t, Exclusive("a:2,x:y;c:1"), s.Filter(func(r Row) bool { return r.Key != "1" || r.Table == "c" }))
 	assert.Empty(t, Set{}.Members())
 }
+
+func TestChunksKeepEveryRow(t *testing.T) {
+	all := Exclusive("a:1,2,3;b:4,5")
+	assert.Equal(t, []Set{Exclusive("a:1,2"), Exclusive("a:3;b:4,5")}, all.Chunks(6))
+	for size := 1; size < 20; size++ {
+		assert.Equal(t, all.Members(), Union(all.Chunks(size)...).Members())
+	}
+}

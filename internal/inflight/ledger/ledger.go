@@ -125,6 +125,17 @@ func (l *Ledger) NoteUnmarkedBranch() { l.unmarkedBranches++ }
 // HasBranches reports whether AddBranch was called.
 func (l *Ledger) HasBranches() bool { return l.branches > 0 }
 
+// CountWork returns the number of branches, plus the number of successful calls that may have registered branches.
+func (l *Ledger) CountWork() int {
+	count := int(l.branches)
+	for _, c := range l.calls {
+		if c.hasWork() || len(c.receipt.Unverified) > 0 {
+			count++
+		}
+	}
+	return count
+}
+
 // HasCalls reports whether AddCall was called.
 func (l *Ledger) HasCalls() bool { return len(l.calls) > 0 }
 

@@ -42,6 +42,8 @@ type Journal struct {
 	// Unimaged is true if Locks includes rows that were changed without images, and so have no entry. This happens only
 	// outside of global transactions, where COMMIT just checks the locks.
 	Unimaged bool
+	// Overflow is the refusal of CheckSize, once the work of a callback has exceeded the limits of a branch.
+	Overflow error
 
 	writeLog
 	source  *config.Source

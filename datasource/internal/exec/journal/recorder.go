@@ -24,6 +24,8 @@ type Recorder struct {
 	// be shared.
 	Debit   DebitMode
 	Targets []plan.Target
+	// Callback is true for the local work of a saga step or a TCC function, which is not refused for its size.
+	Callback bool
 	// Statement and Args are the application's parsed statement and its arguments.
 	Statement *sqlparse.Statement
 	Args      []any
@@ -107,6 +109,10 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 	}
 
 	sizeErr := j.CheckSize(table, image.Image{}) // the journal already includes the new rows
+	if r.Callback {
+		j.Overflow = sizeErr
+		return nil
+	}
 	restoreErr := source.UndoLog.CheckRestorable(table, entry.Before)
 	return cmp.Or(sizeErr, restoreErr)
 }

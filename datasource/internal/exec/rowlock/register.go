@@ -116,7 +116,13 @@ func (l *Locker) AwaitChangedFree(ctx context.Context) error {
 	if canReserve && l.journal.HasSharedLocks() && l.sendReservation(ctx, keys, l.newReservation(keys, 0)) == nil {
 		return nil
 	}
-	return l.AwaitFree(ctx, lockkey.Exclusive(keys.String()))
+	const queryBytes = 4 << 20 // half of the largest request
+	for _, chunk := range keys.Chunks(queryBytes) {
+		if err := l.AwaitFree(ctx, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // AwaitFree checks that no other global transaction holds any of the rows, without locking them. It may wait briefly
@@ -156,10 +162,7 @@ func (l *Locker) askUnderLock(ctx context.Context, ownerXID string, keys lockkey
 			For:      "global locks, with local locks held",
 			Wait:     l.limitWait(l.source.HoldWait),
 			Interval: l.source.LockPoll,
-			Retry: func(err error) bool {
-				conflict, ok := errors.AsType[*rm.LockConflict](err)
-				return ok && !conflict.FailFast
-			},
+			Retry:    mayWaitWithLocks,
 		}
 		return poller.Do(ctx, ask)
 	}
@@ -175,4 +178,10 @@ func (l *Locker) askUnderLock(ctx context.Context, ownerXID string, keys lockkey
 		return &conflictAfterTimeout{conflict: err, timeout: l.timedOut}
 	}
 	return err
+}
+
+// mayWaitWithLocks reports whether err is a conflict for which a transaction may wait while it keeps its database locks.
+func mayWaitWithLocks(err error) bool {
+	conflict, ok := errors.AsType[*rm.LockConflict](err)
+	return ok && !conflict.FailFast
 }

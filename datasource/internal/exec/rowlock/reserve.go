@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -28,7 +29,7 @@ import (
 // StartStatement must be called before each statement. It decides whether the statement reserves its rows, and sets the
 // deadline for its wait. st is nil for a group of statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
-	l.deadline = time.Now().Add(l.limitWait(l.source.QueueWait))
+	l.deadline = time.Now().Add(l.limitWait(max(l.source.QueueWait, l.tx.Scope().LongWait)))
 	l.reservesRows = false
 	l.plan = nil
 
@@ -175,7 +176,7 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	began := time.Now()
 	waitCtx, pause := StartPause(ctx, l.session, poolwatch.Waiter{XID: l.xid()}, keys.String(), l.waitsUnlocked())
 	timeLeft := max(l.deadline.Sub(began), 0)
-	reserveErr := l.reserve(waitCtx, keys, timeLeft)
+	reserveErr := l.awaitGrant(waitCtx, keys, timeLeft)
 	err := pause.End(reserveErr)
 	if unparkErr := pause.Unpark(ctx); unparkErr != nil {
 		return cmp.Or(err, unparkErr)
@@ -196,6 +197,17 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	// After a failure, or with no time left, the statement makes no further reservations.
 	l.reservesRows = err == nil && time.Now().Before(l.deadline)
 	return nil
+}
+
+// awaitGrant calls reserve. For a LongWait it repeats the request, because the client limits the wait of each request.
+func (l *Locker) awaitGrant(ctx context.Context, keys lockkey.Set, wait time.Duration) error {
+	if l.tx.Scope().LongWait == 0 {
+		return l.reserve(ctx, keys, wait)
+	}
+	poller := sidepool.Poller{For: "global locks", Wait: wait, Interval: l.source.LockPoll, Retry: func(err error) bool {
+		return CanWait(err) && (l.waitsUnlocked() || mayWaitWithLocks(err))
+	}}
+	return poller.Do(ctx, func(left time.Duration) error { return l.reserve(ctx, keys, left) })
 }
 
 // TryReserve reserves rows without waiting. It does nothing unless TriesFirst is true. It returns a *Taken if the rows

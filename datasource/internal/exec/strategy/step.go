@@ -125,6 +125,7 @@ func NewStep(env Env, call Call) *Step {
 	}
 	s.recorder.Statement = call.Request.Parsed
 	s.recorder.Args = call.Args
+	s.recorder.Callback = s.Callback
 	s.Reader = rowread.Reader{Dialect: s.dialect, Session: imageSession{s}}
 	return s
 }

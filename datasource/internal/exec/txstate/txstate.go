@@ -4,7 +4,11 @@
 // can commit, and how a failed statement can be retried. The package does no I/O.
 package txstate
 
-import "github.com/qiao-tx/qiao/internal/inflight"
+import (
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/inflight"
+)
 
 // Scope describes how AT protects database work: as part of a global transaction, or only by respecting global locks.
 // The zero value means no protection, so statements go to the driver unchanged.
@@ -22,6 +26,8 @@ type Scope struct {
 	// Tolerant marks the work of a saga step or a TCC function, which may use any SQL. A statement that AT cannot
 	// protect runs unprotected, with a warning, instead of being refused.
 	Tolerant bool
+	// LongWait, unless it is zero, replaces the data source's wait in the lock queue.
+	LongWait time.Duration
 	// Timeout limits how long protected work waits for global locks. It may be nil.
 	Timeout *inflight.CallerTimeout
 }
