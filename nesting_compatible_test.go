@@ -360,6 +360,9 @@ func TestAStepContinuesAfterAnImplicitCommit(t *testing.T) {
 
 	rollBack := w.hold(t, add(row, 10))
 	assert.ErrorIs(t, w.inStep(t, body), qiao.ErrLockConflict, "the implicit commit checks the locks")
+	for _, text := range []string{"DROP TEMPORARY TABLE IF EXISTS scratch", "BEGIN NOT ATOMIC DO 1; END"} {
+		assert.ErrorIs(t, w.inStep(t, w.localTx(statement(text), add(row, 1))), qiao.ErrLockConflict, "%s commits nothing", text)
+	}
 	rollBack()
 	assert.Equal(t, 6, w.balance(t, row))
 }

@@ -97,8 +97,9 @@ func (c *Conn) commitsByText(query string) bool {
 	switch sqlparse.Verb(c.dialect.ID(), query) {
 	case "ROLLBACK", "ABORT", "XA":
 		return false
-	case "BEGIN", "START":
-		return !c.caps.TransactionalDDL
+	case "BEGIN", "START", "DROP":
+		words := c.summarize(query)
+		return !c.caps.TransactionalDDL && !strings.HasPrefix(words, "DROP TEMPORARY") && !strings.HasPrefix(words, "BEGIN NOT ATOMIC")
 	}
 	return c.session.EndsTransaction(query)
 }
