@@ -22,17 +22,29 @@ var ciScope = scope{
 		"test/javaclient":                 only("TestUnmodifiedJavaClient", "TestCodecsOfJava"),
 		"test/javatc":                     firstTierOnly,
 
+		// The core's slow repetitions on the oldest and the newest servers.
+		"datasource/at": except(
+			"TestAMigrationGivesATableAnotherKey/oldest_MySQL", "TestInsertsWithoutAKey/oldest_MySQL",
+			"TestForeignKeysUnderUpserts/newest_MySQL", "TestForeignKeysUnderUpserts/newest_PostgreSQL",
+			"TestRowsWithoutAKeyAreComparedExactly/oldest_MySQL", "TestValuesThatMySQLConverts/5.7/prepared",
+		),
+		"storage/redis": except("TestConformance/Valkey", "TestTheSlotMovesKeyByKey/Valkey"),
+		"test/differential": except(
+			"TestATEqualsTheBareDriver/OldestMySQL", "TestATEqualsTheBareDriver/NewestPostgreSQL", "TestConcurrentTransactions/NewestPostgreSQL",
+		),
+
 		// Long runs under faults, and repetitions over topologies, registries and proxies.
-		"client/naming/etcd":        firstTierOnly,
-		"client/naming/zookeeper":   firstTierOnly,
-		"test/coexist":              firstTierOnly,
-		"test/failover":             firstTierOnly,
-		"test/faults":               only("TestKillAtEveryStep"),
-		"test/sagacost":             firstTierOnly,
-		"test/sharding":             firstTierOnly,
-		"test/tenants":              firstTierOnly,
-		"test/topologies/databases": firstTierOnly,
-		"test/topologies/stores":    firstTierOnly,
+		"client/naming/etcd":         firstTierOnly,
+		"client/naming/namingserver": firstTierOnly,
+		"client/naming/zookeeper":    firstTierOnly,
+		"test/coexist":               firstTierOnly,
+		"test/failover":              firstTierOnly,
+		"test/faults":                only("TestKillAtEveryStep"),
+		"test/sagacost":              firstTierOnly,
+		"test/sharding":              firstTierOnly,
+		"test/tenants":               firstTierOnly,
+		"test/topologies/databases":  firstTierOnly,
+		"test/topologies/stores":     firstTierOnly,
 
 		// The simulators try fewer seeds in the first tier.
 		"saga/internal/sim": firstTierOnly,

@@ -11,16 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// mavenProjects are the directories of the pom.xml files that integration tests hand to Maven unchanged and without
+// mavenProjects are the directories of the pom.xml files that the tests of make ci hand to Maven unchanged and without
 // options.
 var mavenProjects = []string{
-	"test/javaclient/peer", "internal/testing/testenv/javatc", "test/javaclient/spring", "client/dubbo/internal/dubbojava/java",
-	"test/javaclient/v0", "internal/testing/testenv/rocketmq", "client/dubbomq/testdata/java", "client/grpc/testdata/java",
-	"script/tidy/testdata/checkstyle", "test/javaclient/stock", "client/dubbo/internal/dubbojava/plans",
+	"script/tidy/testdata/checkstyle", "test/javaclient/peer", "client/dubbo/internal/dubbojava/java", "client/grpc/testdata/java",
 }
 
-// fetch downloads the largest dependencies of the integration tests into the user's caches. CI runs it in parallel with
-// make test.
+// fetch downloads the largest dependencies of make ci into the user's caches. CI runs it while it compiles.
 func fetch(_ context.Context, r *report, _ []string) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()

@@ -65,7 +65,7 @@ func TestPhasesLinkOnceAndRunEachSelectedTestOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "renamed" && runtime.GOOS != "linux" {
-				t.Skip("the runner checks names only on Linux")
+				testenv.Missing(t, "Linux", "the runner checks the names of tests only there")
 			}
 			r, out := newTestReport(t)
 			log, tool := r.path("log"), r.path("tool")

@@ -117,7 +117,9 @@ func (r *report) printProgress(root string) {
 		if time.Since(r.lastPrinted) >= progressInterval {
 			work := slices.Sorted(maps.Keys(r.steps))
 			for _, pkg := range slices.Sorted(maps.Keys(r.packages)) {
-				work = append(work, shortName(pkg))
+				if !slices.ContainsFunc(work, func(step string) bool { return strings.HasSuffix(step, " "+shortName(pkg)) }) {
+					work = append(work, shortName(pkg))
+				}
 			}
 			r.printLine("... %s, %d passed, %d failed; at work: %s", time.Since(r.began).Round(time.Second), r.passed, len(r.failures), strings.Join(work, ", "))
 		}

@@ -31,7 +31,7 @@ var slowestPackages = []string{
 	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/javatc", "client/dubbo/internal/dubbojava", "test/faults",
 	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa",
 	"samples/shop", "test/isolation", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
-	"client/dubbomq", "client/rocketmq", "test/calltrees", "script/tidy", "script/mutants", "script/release",
+	"datasource", "test/schedules", "test/system", "client/dubbomq", "client/rocketmq", "test/calltrees", "script/tidy", "script/mutants", "script/release",
 }
 
 // packageTimeout is the timeout for the tests of one package. The slowest, test/javaclient, needs about a third of it
