@@ -260,6 +260,7 @@ overload: build ## limit a server to 15% of a CPU, offer it three times its capa
 docs: ## regenerate the generated parts of the manual and of the Markdown pages next to the code
 	go test ./server/config -run Documentation -update
 	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
+	go -C test/contract test . -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
 site: node-version .cache/site/installed ## check the manual, and build its website in bin/site; SITE='--base /qiao/' sets the path under which it is served (needs Node.js 20.19 or later)

@@ -14,6 +14,7 @@ import (
 // mavenProjects are the directories of the pom.xml files that the tests of make ci hand to Maven unchanged and without
 // options.
 var mavenProjects = []string{
+	"test/contract/java",
 	"script/tidy/testdata/checkstyle", "test/javaclient/peer", "client/dubbo/internal/dubbojava/java", "client/grpc/testdata/java",
 }
 

@@ -24,7 +24,8 @@ var Unwatched = []string{
 // starts no goroutines, or only uses code that the root module's race tests already cover, or depends on a library that
 // has data races itself. RocketMQ's client, for example, closes without taking a lock.
 var modulesWithoutRace = []string{
-	"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/calltrees", "test/seatago",
+	"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/calltrees",
+	"test/contract", "test/seatago",
 }
 
 // RaceFlags returns the race detector flags in race if the module in the given directory is tested with the race

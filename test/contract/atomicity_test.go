@@ -1,0 +1,153 @@
+//go:build linux
+
+package contract
+
+import (
+	"errors"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+var atomicity = guarantee{"All or nothing", []scenario{
+	{name: "commit", states: "guarantees.md#durability", spansEvent: true, run: commitSurvives},
+	{name: "rollback", states: "guarantees.md#all-or-nothing", spansEvent: true, run: rollbackRestoresEveryRow},
+	{name: "timeout", states: "guarantees.md#all-or-nothing", run: commitAfterTheTimeoutFails},
+	{name: "commit-at-timeout", states: "guarantees.md#all-or-nothing", run: commitAtTheTimeoutHasOneDecision},
+	{name: "dirty-row-kept", states: "guarantees.md#your-part", run: rollbackKeepsAnOutsideWrite},
+	{name: "dirty-row-reported", states: "guarantees.md#all-or-nothing", run: stuckRollbackIsReported},
+	{name: "lost-reply-and-dead-caller", states: "guarantees.md#all-or-nothing", only: pattern{"event": {kill}}, run: callerLosesItsReplyAndDies},
+	{name: "run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInASagaStepKeepsNothing},
+	{name: "write-in-saga-step", states: "guarantees.md#your-part", only: goCaller, run: sagaStepBlocksNoRollback},
+	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
+}}
+
+// order takes stock in both databases.
+func (tx *transaction) order() error {
+	if err := tx.exec(takeStock, tx.run.id); err != nil {
+		return err
+	}
+	return tx.write(takeStock, tx.run.id)
+}
+
+// expectOrder checks that both databases agree with each other, and with the result of Run.
+func (r *run) expectOrder(result error) {
+	r.expect(!errors.Is(result, errStuck), "%v", result)
+	want := 100 - ifCommitted(result, 30)
+	if errors.Is(result, tm.ErrOutcomeUnknown) {
+		want = r.value(r.orderDB.query(loadStock, r.id))
+	}
+	r.expectStored(r.orderDB, loadStock, want)
+	r.expectStored(r.stockDB, loadStock, want)
+}
+
+func commitSurvives(r *run) {
+	tx := r.begin()
+	r.must(tx.order())
+	r.awaitEvent()
+	err := tx.end(nil)
+	r.expectOrder(err)
+	r.expect(err == nil, "a transaction whose branches were acknowledged cannot commit: %v", err)
+}
+
+func rollbackRestoresEveryRow(r *run) {
+	r.addProducts(r.stockDB, 1, 2)
+	tx := r.begin()
+	r.must(tx.order())
+	r.must(tx.write("DELETE FROM product WHERE id = ?", r.id+1))
+	r.must(tx.write("INSERT INTO product (id, code, shelf) VALUES (?, ?, ?)", r.id+2, r.id+2, r.id))
+	r.must(tx.write(takeStock, r.id))
+	r.awaitEvent()
+	tx.rollBack()
+	r.expectOrder(errDeclined)
+	r.expectStored(r.stockDB, "SELECT id FROM product WHERE shelf = ?", r.id+r.id+1)
+}
+
+func commitAfterTheTimeoutFails(r *run) {
+	tx := r.beginAt(r.initiator, shortTimeout)
+	r.must(tx.order())
+	r.must(r.awaitEnd(tx.xid))
+	r.expect(tx.end(nil) != nil, "the commit succeeded after the timeout")
+	r.expectOrder(tm.ErrTimedOut)
+}
+
+func commitAtTheTimeoutHasOneDecision(r *run) {
+	timeout := time.After(shortTimeout)
+	tx := r.beginAt(r.initiator, shortTimeout)
+	r.must(tx.order())
+	<-timeout
+	r.expectOrder(tx.end(nil))
+}
+
+// rollBackDirtyRow lets a program without Qiao change a row that a rollback has to restore. It returns Run's error.
+func (r *run) rollBackDirtyRow() error {
+	tx := r.begin()
+	r.must(tx.write(cutPrice, r.id))
+	r.must(r.stockDB.exec("UPDATE product SET price = 55 WHERE id = ?", r.id))
+	tx.ended = true
+	return tx.do(endWith(errDeclined))
+}
+
+func rollbackKeepsAnOutsideWrite(r *run) {
+	r.expect(r.rollBackDirtyRow() != nil, "a declined transaction succeeded")
+	r.expectStored(r.stockDB, loadPrice, 55)
+}
+
+func stuckRollbackIsReported(r *run) {
+	err := r.rollBackDirtyRow()
+	r.mustFailWith(errDeclined, err)
+	r.mustFailWith(tm.ErrHeuristic, err)
+}
+
+// callerLosesItsReplyAndDies needs another replica of the caller, so one scenario tests both faults.
+func callerLosesItsReplyAndDies(r *run) {
+	link := relay.New(r.t)
+	link.LeadTo(r.nodes[0].Address())
+	config := r.initiator.config
+	config.Coordinators = []string{link.Address()}
+	caller := launch(r.t, r.caller, config)
+	defer caller.Kill()
+	caller.awaitReady()
+
+	tx := r.beginAt(caller, longTimeout)
+	r.must(tx.order())
+	link.Set(relay.Trap{Message: protocol.TypeGlobalCommitResult, Nth: 1, Fate: relay.Lost})
+	r.expectOrder(tx.end(nil))
+	r.expect(!link.Clear(), "the reply was not lost")
+	r.expectOrder(nil)
+
+	abandoned := r.beginAt(caller, orderTimeout)
+	r.must(abandoned.order())
+	caller.Kill()
+	r.must(r.awaitEnd(abandoned.xid))
+	r.expectOrder(nil) // only the first order
+}
+
+func failedRunInASagaStepKeepsNothing(r *run) {
+	request := r.newRequest()
+	var result error
+	_ = request.block(command{Op: opSagaStep}, func(*session) error { // the saga fails with its step
+		result = request.block(command{Op: opGlobal}, func(s *session) error {
+			if err := errors.Join(s.exec(takeStock, r.id), request.write(takeStock, r.id)); err != nil {
+				return err
+			}
+			return errDeclined
+		})
+		return result
+	})
+	r.mustFailWith(errDeclined, result)
+	r.must(r.awaitEnd(request.xid))
+	r.expectOrder(result)
+}
+
+func sagaStepBlocksNoRollback(r *run) {
+	holder := r.begin()
+	r.must(holder.exec(cutPrice, r.id))
+	request := r.newRequest()
+	step := r.start(func() error { return request.block(command{Op: opSagaStep}, executing(cutPrice, r.id)) })
+	holder.rollBack()
+	r.must(step())
+	r.expectStored(r.orderDB, loadPrice, 70)
+}

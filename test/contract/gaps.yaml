@@ -1,0 +1,221 @@
+# The combinations in which Qiao does not give the result of ordinary database transactions. After a change, run
+# make docs, which generates the table in docs/guarantees.md from this file.
+#
+#   case       the words for that table
+#   reason     why the guarantee does not hold
+#   where      the combinations, as a list of patterns; a dimension that a pattern leaves out matches every value
+#   fails      the scenarios that must fail there; if one passes, the gap has closed, and the test fails
+#   sometimes  the scenarios whose failure depends on timing; they count as gaps even when they pass
+#   failure    a regular expression for the failure, so that the gap hides no other fault
+
+# Everywhere
+
+- case: a query outside of any global transaction
+  reason: AT commits each branch in its database at once, and such a query does not ask the coordinator.
+  where: [{}]
+  fails: [read-outside]
+  failure: returned 70
+
+- case: a search for rows that an open transaction has deleted, unless it gives their key
+  reason: Global locks name keys, so the coordinator cannot tell that a missing row would match the condition.
+  where: [{}]
+  fails: [dirty-read-of-deleted-match]
+  failure: returned 200
+
+- case: "`UNION`"
+  reason: Qiao cannot identify the rows of the result.
+  where: [{}]
+  fails: [dirty-read-of-union]
+  failure: returned 70
+
+# Stores
+
+- case: lists of over 500 rows and aggregates of over 100, on the embedded log, with a counter or in a read-only snapshot
+  reason: The check is skipped because of its cost.
+  where:
+    - {callee: [Go], coordinator: &embedded [log-1, log-3]}
+    - {style: [counter]}
+    - {callee: [Go], style: [read-only], database: [MariaDB, MySQL, SQLite]}
+  fails: [dirty-read-of-large-*]
+  failure: returned [15]0070
+
+- case: on the embedded log, the value of a counter
+  reason: Debits share their row, and a query does not wait for them.
+  where: [{style: [counter], coordinator: *embedded}]
+  fails: [dirty-read-of-debit]
+  failure: returned 70
+
+- case: on the embedded log, a query of several rows, which can show half of a committed transaction
+  reason: A query that has waited for a commit returns the rows that it fetched before the wait.
+  where:
+    - {callee: [Go], coordinator: *embedded, database: [MariaDB, MySQL, PostgreSQL]}
+    - {callee: [Go], coordinator: *embedded, style: [autocommit, read-only, counter, pool]}
+  fails: [half-a-transfer]
+  sometimes: [shop-audits]
+  failure: the query returned
+
+- case: on the embedded log, a correct save after a restart of the coordinator, which is refused
+  reason: The reads are only in the leader's memory. Without them it refuses every overwrite, even after a planned restart.
+  where: [{callee: [Go], coordinator: *embedded, event: [rolling-restart]}, {callee: [Go], coordinator: *embedded, event: [kill]}]
+  fails: [save-after-event]
+  failure: lost the reads
+
+- case: with SQL, Redis or Seata's server, a plain query, which is correct but locks its rows
+  reason: These coordinators do not remember reads, so every query locks its rows.
+  where: [{callee: [Go], coordinator: &locking [SQL, Redis, Seata]}]
+  fails: [reader-blocks-nobody]
+  failure: has locked its row
+
+- case: with SQL, Redis or Seata's server, the update of a program without Qiao, if one process loads the row and another saves it
+  reason: Such a program ignores the read's global lock, and only the process that has read the value remembers it.
+  where: [{callee: [Go], coordinator: *locking}]
+  fails: [stale-save-elsewhere-after-outside-write]
+  failure: both transactions have committed
+
+- case: &no-receipts repeated and half-done calls with Seata's server, and a dropped XID in Java there
+  reason: It does not compare receipts.
+  where: [{coordinator: [Seata]}]
+  fails: [repeated-call*, ignored-failure]
+  failure: the database has (40|70)
+
+- case: *no-receipts
+  reason: The starter is inactive, so a Java caller does not track its calls.
+  where: [{coordinator: [Seata], caller: [Java]}]
+  fails: [running-call]
+  failure: the database has 70
+
+- case: *no-receipts
+  reason: Dubbo Java repeats a call after a timeout or a lost connection, and both runs commit.
+  where: [{coordinator: [Seata], caller: [Java], transport: [Triple, dubbo]}]
+  fails: [repeated-call]
+  sometimes: [shop-books, shop-saves, shop-audits]
+  failure: the database has 40|the books are off|the query returned
+
+- case: *no-receipts
+  reason: The starter is inactive, so a Java callee does not look at the second header.
+  where: [{coordinator: [Seata], callee: [Java]}]
+  fails: [dropped-xid]
+  failure: the database has 70
+
+- case: local transactions with Seata's server, which fail instead of waiting
+  reason: It has no queue. A local transaction that waited for long would hold database locks that a rollback needs.
+  where: [{callee: [Go], coordinator: [Seata], style: [local, read-only]}]
+  fails: [write-after-rollback]
+  sometimes: [write-after-commit, guarded-*, lock*, dirty-read-*, half-a-transfer, stale-*, relative-update, save-*, compare-and-set, busy-row]
+  failure: ^refused.*global lock conflict
+
+# Databases
+
+- case: as many waiting writers as `SetMaxOpenConns` allows, of which some fail
+  reason: The waiters keep their connections, and the row's holder needs one. DBConfig.MaxConns avoids that.
+  where: [{callee: [Go], style: [pool]}]
+  fails: [full-pool]
+  sometimes: [busy-row]
+  failure: (?s)^refused.*global lock conflict
+
+- case: a read-only local transaction on MySQL or MariaDB that is the first to use its table or view
+  reason: Loading a definition runs EXPLAIN DELETE, which fails there. The query then runs unprotected.
+  where: [{callee: [Go], style: [read-only], database: [MariaDB, MySQL]}]
+  fails: [dirty-read-of-new-table, dirty-read-of-view]
+  failure: returned 70
+
+- case: views on SQLite
+  reason: Qiao identifies the rows of updatable views only, and SQLite has none.
+  where: [{database: [SQLite]}]
+  fails: [dirty-read-of-view]
+  failure: returned 70
+
+- case: a later query of a local transaction on SQLite, which fails instead of waiting for a rollback
+  reason: Its transaction holds the file's write lock, or has a snapshot with the rolled-back value.
+  where: [{database: [SQLite], style: [local]}, {database: [SQLite], style: [read-only]}]
+  fails: [dirty-read-from-snapshot]
+  failure: ^refused.*global lock conflict
+
+# Transports
+
+- case: &java-grpc repeated and half-done calls, and a dropped XID, if Java uses gRPC
+  reason: The starter has no gRPC interceptor, so a Java caller asks for no receipts.
+  where: [{caller: [Java], transport: [gRPC]}]
+  fails: [repeated-call*, ignored-failure, running-call]
+  failure: the database has (40|70)
+
+- case: *java-grpc
+  reason: The starter has no gRPC interceptor, so a Java callee gives no receipts, and does not see the second header.
+  where: [{callee: [Java], transport: [gRPC]}]
+  fails: [repeated-call*, dropped-xid]
+  failure: the database has (40|70)
+
+- case: a call that a dubbo-go provider rejects over the protocol `dubbo`, which commits without its work
+  reason: dubbo-go answers with an empty success, before Qiao's filter runs.
+  where: [{callee: [Go], transport: [dubbo], event: [rejected-call]}]
+  fails: [rejected-call]
+  sometimes: [shop-books]
+  failure: the database has 100, want 70|off by \+\d+.*lamp
+
+- case: a dubbo-go call to a dead replica, which is not sent to another replica
+  reason: The filter that prevents repeated calls does not recognize that the call was never sent.
+  where: [{caller: [Go], transport: [Triple, dubbo], event: [dead-replica]}]
+  fails: [failover]
+  failure: fails only inside of a transaction
+
+# Java
+
+- case: plain queries in Java
+  reason: Seata's client protects only SELECT … FOR UPDATE.
+  where: [{callee: [Java]}]
+  fails: [dirty-read-*, half-a-transfer]
+  sometimes: [dirty-read-from-snapshot, shop-audits]
+  failure: the query returned
+
+- case: Java code that loads a row and saves it
+  reason: Neither Seata's client nor the starter compares a saved row with the loaded row.
+  where: [{callee: [Java]}]
+  fails: [stale-*]
+  sometimes: [busy-row, shop-saves]
+  failure: the database has 1\d\d|both transactions have committed|the books are off
+
+- case: a Java write on a thread without the XID
+  reason: Java has no strict mode.
+  where: [{callee: [Java]}]
+  fails: [lost-context]
+  failure: the database has 70
+
+- case: Java code that saves a value which is rolled back
+  reason: The write waits for the rollback in the starter's queue, or in Seata's retries, and then saves the dirty value.
+  where:
+    - {callee: [Java], coordinator: [log-1, log-3, SQL, Redis], transport: [HTTP, Triple, dubbo]}
+    - {callee: [Java], style: [autocommit, pool]}
+  fails: [save-of-rolled-back-value]
+  failure: the database has 80
+
+- case: a Java caller, which is not told that its rollback is stuck
+  reason: Seata's client only logs the failure, and throws the application's own exception.
+  where: [{caller: [Java]}]
+  fails: [dirty-row-reported]
+  failure: did not end as decided.*Declined
+
+- case: &java-locks a row that Java has only read with `FOR UPDATE`, which is free when the local transaction ends
+  reason: Seata's client waits for the row's global lock, but does not take it.
+  where: [{callee: [Java]}]
+  fails: [locking-read]
+  failure: the database has 70
+
+- case: *java-locks
+  reason: The same holds for the caller's rows.
+  where: [{caller: [Java]}]
+  fails: [locked-audit]
+  failure: returned 170
+
+- case: &no-queue writes in Java over gRPC or with Seata's server, which can fail or miss their row instead of waiting
+  reason: The starter's queue is off there, so the statement's condition sees an undecided value.
+  where: [{callee: [Java], transport: [gRPC]}, {callee: [Java], coordinator: [Seata]}]
+  fails: [guarded-debit-after-rollback]
+  failure: the database has 100, want 20
+
+- case: *no-queue
+  reason: Without the queue, the waiting local transaction holds the row that the rollback needs, and has to give up.
+  where:
+    - {callee: [Java], style: [local, read-only], transport: [gRPC]}
+    - {callee: [Java], style: [local, read-only], coordinator: [Seata]}
+  fails: [write-after-rollback]
+  failure: (?i)^refused.*global lock
