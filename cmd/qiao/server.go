@@ -10,7 +10,6 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/settings"
-	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
 )
@@ -65,9 +64,7 @@ second signal stops it at once. In both cases, every acknowledged change is kept
 			}
 			defer stopWatching()
 			if printConfig {
-				shown := loaded
-				shown.DB.URL = protocol.HideCredentials(shown.DB.URL)
-				return shown.Print(cmd.OutOrStdout())
+				return loaded.Print(cmd.OutOrStdout())
 			}
 			for _, warning := range loaded.Warnings {
 				logger.Warn(warning)

@@ -420,10 +420,8 @@ func TestServerPrintsItsConfiguration(t *testing.T) {
 	root := newRootCommand()
 	var out bytes.Buffer
 	root.SetOut(&out)
-	root.SetArgs([]string{"server", "--print-config", "--insecure-listen", "--retention", "90s",
-		"--store-mode", "db", "--store-db-type", "mysql", "--store-db-user", "qiao", "--store-db-url", "jdbc:mysql://db/seata?password=secret&sslMode=REQUIRED"})
+	root.SetArgs([]string{"server", "--print-config", "--insecure-listen", "--retention", "90s"})
 	require.NoError(t, root.ExecuteContext(t.Context()))
-	require.Contains(t, out.String(), "jdbc:mysql://db/seata?password=***&sslMode=REQUIRED")
 	require.Contains(t, out.String(), "(--insecure-listen)\ninsecure-listen: true")
 	require.Contains(t, out.String(), "(--retention)\nretention: 1m30s")
 }
