@@ -44,13 +44,13 @@ func testInPhases(ctx context.Context, r *report, dirs []string, s scope) error 
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(r.path(binariesDir)) // they take gigabytes
 	runPhases(ctx, r, suites, func() { check(ctx, r, patterns) })
 	return nil
 }
 
 // runPhases runs the suites, and calls lint during the first phase.
 func runPhases(ctx context.Context, r *report, suites []suite, lint func()) {
+	defer os.RemoveAll(binariesDir()) // they take gigabytes
 	plain, others := partition(suites, func(s suite) bool { return s.plain })
 	r.phase("compile, link, lint, and run the tests that do not depend on time", func() {
 		// Compile before anything else, or concurrent go commands would each compile the packages that they share.

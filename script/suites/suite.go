@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -28,8 +30,11 @@ var lintTests = map[string][]string{
 // default timeouts.
 var exclusivePackages = []string{"test/contract"}
 
-// binariesDir holds the test binaries between the two phases. It is relative to the report's directory.
-const binariesDir = "binaries"
+// binariesDir returns the directory that holds the test binaries between the two phases. Like go test's own directory,
+// it is outside of the clone, because qiao new behaves differently when its executable is inside.
+func binariesDir() string {
+	return filepath.Join(os.TempDir(), fmt.Sprint("qiao-test-binaries-", os.Getpid()))
+}
 
 // suite describes how the tests of one package run.
 type suite struct {
@@ -122,8 +127,8 @@ func (t invocation) filter(flag string, tests []string) invocation {
 
 // outputFlag makes go test keep the suite's binary. A later go test with this flag finds the binary up to date, and
 // does not link it again.
-func (s suite) outputFlag(r *report) string {
-	return "-o=" + r.path(path.Join(binariesDir, s.dir, path.Base(s.whole.packages[0])+".test"))
+func (s suite) outputFlag() string {
+	return "-o=" + filepath.Join(binariesDir(), s.dir, path.Base(s.whole.packages[0])+".test")
 }
 
 // runUntimed does the suite's part of the first phase, which includes linking its binary.
@@ -135,7 +140,7 @@ func (s suite) runUntimed(ctx context.Context, r *report) {
 	name := "link " + s.dir
 	end := r.begin(name)
 	defer end()
-	args := []string{"go", "-C", s.whole.module, "test", "-c", "-vet=off", s.outputFlag(r)}
+	args := []string{"go", "-C", s.whole.module, "test", "-c", "-vet=off", s.outputFlag()}
 	text, err := combinedOutput(ctx, slices.Concat(args, withRaceExemptions(s.whole.flags), s.whole.packages)...)
 	if err != nil {
 		r.commandFailed(name, fmt.Errorf("%w\n%s", err, text))
@@ -159,7 +164,7 @@ func (s suite) runTimed(ctx context.Context, r *report) {
 
 func (s suite) run(ctx context.Context, r *report, runs []invocation) {
 	for _, t := range runs {
-		t.runFlags = slices.Concat(t.runFlags, []string{s.outputFlag(r)})
+		t.runFlags = slices.Concat(t.runFlags, []string{s.outputFlag()})
 		testSerially(ctx, r, t)
 	}
 }
