@@ -51,6 +51,7 @@ var filterValues = map[string][]string{
 var otherFlags = []string{
 	"--config", "--help", "--json", "--server", "--tls-ca-file", "--tls-cert-file", "--tls-key-file", "--token-file",
 	"--amount", "--audit", "--confirm", "--cursor", "--dry-run", "--limit", "--reason", "--result", "--value", "--wait", "--yes",
+	"--driver", "--dsn", "--java-zone", "--keep",
 }
 
 // runFilters runs each command with each filter that it has in the release.

@@ -88,6 +88,9 @@ func (s *scenario) offline() {
 	s.run("doctor " + database)
 	s.run("explain "+database, "UPDATE stock SET n = n - 1 WHERE id = 1")
 	s.run("explain "+database, "UPDATE keyless SET n = 0")
+	s.run("saga list " + database)
+	s.run("saga list --unread-signals " + database)
+	s.run("saga stop unknown " + database)
 	s.runAll(`
 		version
 		cert server
