@@ -114,7 +114,12 @@ func callerLosesItsReplyAndDies(r *run) {
 	tx := r.beginAt(caller, longTimeout)
 	r.must(tx.order())
 	link.Set(relay.Trap{Message: protocol.TypeGlobalCommitResult, Nth: 1, Fate: relay.Lost})
-	r.expectOrder(tx.end(nil))
+	err := tx.end(nil)
+	r.expectOrder(err)
+	if err != nil {
+		r.t.Logf("after the lost reply, the caller got: %v", err)
+		r.mustFailWith(tm.ErrOutcomeUnknown, err)
+	}
 	r.expect(!link.Clear(), "the reply was not lost")
 	r.expectOrder(nil)
 

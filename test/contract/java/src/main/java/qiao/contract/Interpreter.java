@@ -11,8 +11,10 @@ import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.Socket;
 import java.util.ArrayList;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
 import org.apache.seata.core.context.RootContext;
@@ -27,6 +29,10 @@ import org.springframework.stereotype.Component;
 /** Handles a request by carrying out the test's commands, which protocol_test.go describes. */
 @Component
 class Interpreter {
+    /** The request may have been carried out. CommitHeuristic means that the server has forgotten the transaction. */
+    private static final Set<TransactionExceptionCode> UNKNOWN_OUTCOMES =
+            EnumSet.of(TransactionExceptionCode.IO, TransactionExceptionCode.Unknown, TransactionExceptionCode.CommitHeuristic);
+
     private final ObjectMapper json;
     private final JdbcTemplate jdbc;
     private final Transactions transactions;
@@ -72,8 +78,8 @@ class Interpreter {
             } else if (cause instanceof TransactionException seata && kinds.isEmpty()) {
                 if (String.valueOf(seata.getMessage()).contains("Global lock acquire failed")) { // not every server sends the code
                     kinds.add("conflict");
-                } else if (seata.getCode() == TransactionExceptionCode.IO || seata.getCode() == TransactionExceptionCode.Unknown) {
-                    kinds.add("unknown"); // the request may have been carried out
+                } else if (UNKNOWN_OUTCOMES.contains(seata.getCode())) {
+                    kinds.add("unknown");
                 }
             }
         }
