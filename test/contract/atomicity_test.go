@@ -4,6 +4,7 @@ package contract
 
 import (
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/relay"
@@ -21,6 +22,10 @@ var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "lost-reply-and-dead-caller", states: "guarantees.md#all-or-nothing", only: pattern{"event": {kill}}, run: callerLosesItsReplyAndDies},
 	{name: "run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInASagaStepKeepsNothing},
 	{name: "write-in-saga-step", states: "guarantees.md#your-part", only: goCaller, run: sagaStepBlocksNoRollback},
+	{name: "procedure-in-saga-step", states: "guarantees.md#your-part", only: goOnPostgreSQL, run: procedureInASagaStepBlocksNoRollback},
+	{name: "procedure-in-run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goOnPostgreSQL, run: failedRunUndoesAProcedure},
+	{name: "saga-in-run", states: "guarantees.md#all-or-nothing", only: goCaller, run: rollbackUndoesASaga},
+	{name: "run-in-try", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInATryKeepsNothing},
 	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
 }}
 
@@ -155,4 +160,44 @@ func sagaStepBlocksNoRollback(r *run) {
 	holder.rollBack()
 	r.must(step())
 	r.expectStored(r.orderDB, loadPrice, 70)
+}
+
+// goOnPostgreSQL selects the callers that can run cuttingInAProcedure.
+var goOnPostgreSQL = pattern{"caller": {inGo}, "database": {postgreSQL}}
+
+// cuttingInAProcedure returns a handler that cuts the price with a statement whose rows AT cannot identify.
+func (r *run) cuttingInAProcedure() handler {
+	return executing(fmt.Sprintf("DO 'BEGIN UPDATE product SET price = price - 30 WHERE id = %d; END'", r.id))
+}
+
+func procedureInASagaStepBlocksNoRollback(r *run) {
+	holder := r.begin()
+	r.must(holder.exec(cutPrice, r.id))
+	err := r.newRequest().block(command{Op: opSagaStep}, r.cuttingInAProcedure())
+	holder.ended = true
+	r.mustFailWith(errDeclined, holder.do(endWith(errDeclined)))
+	r.expectStored(r.orderDB, loadPrice, 100-ifCommitted(err, 30))
+}
+
+func failedRunUndoesAProcedure(r *run) {
+	request := r.newRequest()
+	err := request.block(command{Op: opSagaStep}, within(opGlobal, inOrder(r.cuttingInAProcedure(), declining)))
+	r.expect(err != nil, "the saga succeeded although its step failed")
+	r.expectStored(r.orderDB, loadPrice, 100)
+}
+
+func rollbackUndoesASaga(r *run) {
+	tx := r.begin()
+	compensation := r.register(executing("UPDATE product SET price = price + 30 WHERE id = ?", r.id))
+	r.must(tx.block(command{Op: opSagaStep, ID: compensation}, executing(cutPrice, r.id)))
+	tx.rollBack()
+	r.expectStored(r.orderDB, loadPrice, 100)
+}
+
+func failedRunInATryKeepsNothing(r *run) {
+	tx := r.begin()
+	try := r.register(within(opGlobal, inOrder(executing(cutPrice, r.id), declining)))
+	r.mustFailWith(errDeclined, tx.do(command{Op: opTry, Args: []any{try, r.register(doingNothing), r.register(doingNothing)}}))
+	tx.rollBack()
+	r.expectStored(r.orderDB, loadPrice, 100)
 }

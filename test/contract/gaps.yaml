@@ -28,6 +28,28 @@
   fails: [dirty-read-of-union]
   failure: returned 70
 
+# Modes inside each other
+
+- case: SQL that AT cannot analyze, such as a stored procedure, in a saga step or TCC function
+  reason: >-
+    Programs choose these modes for such SQL, so it runs with a warning. It can block another transaction's rollback,
+    and a failed Run reports ErrHeuristic for it. WithGlobalLocks and RequiresNew refuse it instead.
+  where: [{}]
+  fails: [procedure-in-*]
+  failure: the database has (40|70)
+
+- case: a saga that was started inside `Run`, which a rollback does not compensate
+  reason: The saga is a transaction of its own, and has ended by then. Its start logs a warning that names the outbox.
+  where: [{}]
+  fails: [saga-in-run]
+  failure: the database has 70
+
+- case: a `Run` in a TCC try without a fence, whose writes only `Cancel` undoes
+  reason: Cancel must undo a try that has failed halfway. If Run rolled back too, the writes would be undone twice.
+  where: [{}]
+  fails: [run-in-try]
+  failure: the database has 70
+
 # Stores
 
 - case: lists of over 500 rows and aggregates of over 100, on the embedded log, with a counter or in a read-only snapshot

@@ -169,7 +169,7 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 	case opXA:
 		err = i.block(ctx, i.xa)
 	case opSagaStep:
-		err = i.inSagaStep(ctx, block)
+		err = i.inSagaStep(ctx, block, c.ID)
 	default:
 		err = fmt.Errorf("the Go service has no operation %q", c.Op)
 	}
@@ -189,7 +189,13 @@ func (i *interpreter) inLocalTransaction(ctx context.Context, opts *sql.TxOption
 }
 
 // inSagaStep runs fn as the only step of a saga. If fn fails, the step reports that it has done nothing.
-func (i *interpreter) inSagaStep(ctx context.Context, fn func(context.Context) error) error {
+func (i *interpreter) inSagaStep(ctx context.Context, fn func(context.Context) error, compensation string) error {
+	undo := func(ctx context.Context, _ int) error {
+		if compensation == "" {
+			return nil
+		}
+		return i.handle(ctx, compensation)
+	}
 	step := func(ctx context.Context) (int, error) {
 		if err := fn(ctx); err != nil {
 			return 0, saga.NotDone(err)
@@ -197,7 +203,7 @@ func (i *interpreter) inSagaStep(ctx context.Context, fn func(context.Context) e
 		return 0, nil
 	}
 	definition := saga.Code("saga-"+i.id, "1", func(c *saga.Context, _ int) (int, error) {
-		return saga.Step(c, "step", step, func(context.Context, int) error { return nil })
+		return saga.Step(c, "step", step, undo)
 	})
 	if err := i.sagas.Register(ctx, definition); err != nil {
 		return err

@@ -42,7 +42,7 @@ const (
 	opLoseContext operation = "lose-context" // context.Background in Go, and another thread in Java
 	opAllowDirty  operation = "allow-dirty"  // only in Go
 	opXA          operation = "xa"           // uses the XA database; only in Go
-	opSagaStep    operation = "saga-step"    // only in Go
+	opSagaStep    operation = "saga-step"    // ID may name the handler of its compensation; only in Go
 
 	// These operations end the innermost block, or else the handler.
 	opReturn  operation = "return"
