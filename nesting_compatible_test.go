@@ -99,6 +99,7 @@ func TestAStepRunsAStatementThatIsRefusedAfterItHasRun(t *testing.T) {
 		update := statement("UPDATE " + table + " SET n = n + 1")
 		require.NoError(t, w.inStep(t, sequence(update, w.localTx(update, update))))
 		assert.Equal(t, 3, w.number(t, "SELECT n FROM %s", table))
+		assert.Contains(t, w.log.String(), "without regard to global locks")
 	})
 }
 
@@ -184,13 +185,64 @@ func TestAStepWritesWhileTheCoordinatorIsDown(t *testing.T) {
 	}
 	require.NoError(t, w.codeSaga(w.standalone, w.localTx(add(row, 1), stop), nothing, add(row, 1))(t.Context(), w.db))
 	assert.Equal(t, 2, w.balance(t, row))
-	assert.Contains(t, w.log.String(), "without regard to global locks")
+	assert.NotContains(t, w.log.String(), "without regard to global locks", "the undo log shows that the row is free")
 
 	inStep := xid.WithBranchType(xid.NewContext(t.Context(), xid.New(w.coordinator.Address, 1)), xid.TypeSaga)
 	ctx, cancel := context.WithTimeout(inStep, 50*time.Millisecond)
 	defer cancel()
 	require.ErrorContains(t, w.run(add(row, 1))(ctx, w.db), "begin global transaction", "Run refuses, because it could not roll back")
 	assert.Equal(t, 2, w.balance(t, row))
+}
+
+func TestAStepBlocksNoRollbackWhileTheCoordinatorIsDown(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		cfg := impatient(driver, dsn)
+		cfg.Counters = "account.n"
+		w := newWorld(t, cfg)
+		free, held, debited := w.newRow(t), w.newRow(t), w.newRow(t)
+		w.setUp(t, "CREATE TABLE seat (id INT PRIMARY KEY, hall INT, place INT, UNIQUE (hall, place))", "INSERT INTO seat VALUES (1, 1, 1)")
+		w.hold(t, sequence(add(held, 10), add(debited, -1), statement("UPDATE seat SET place = 2")))
+		require.NoError(t, w.coordinator.Close())
+		require.Eventually(t, func() bool { return !w.q.Connected() }, time.Minute, time.Millisecond)
+		inStep := func(timeout time.Duration, body work) error {
+			return w.codeSaga(w.standalone, func(ctx context.Context, db outbox.Execer) error {
+				ctx, cancel := context.WithTimeout(ctx, timeout)
+				defer cancel()
+				return body(ctx, db)
+			}, nothing, nothing)(t.Context(), w.db)
+		}
+
+		harmless := sequence(add(free, 1), add(debited, 3), add(-1 /* no such row */, 1))
+		assert.NoError(t, inStep(10*time.Second, sequence(harmless, w.localTx(harmless))))
+		for _, harmful := range []work{
+			add(held, 1),
+			statement("INSERT INTO seat VALUES (2, 1, 1)"),
+			w.localTx(add(free, 1), add(held, 1)),
+			statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", held)),
+			statement(fmt.Sprint("UPDATE account SET n = 0 WHERE id = ", debited)),
+		} {
+			assert.Error(t, inStep(200*time.Millisecond, harmful))
+		}
+		assert.Equal(t, []int{2, 10, 5}, []int{w.balance(t, free), w.balance(t, held), w.balance(t, debited)})
+	})
+}
+
+func TestRunsInStepsMayChangeRowsInAnyOrder(t *testing.T) {
+	for _, maxOpenConns := range []int{0, 1} {
+		t.Run(fmt.Sprint("SetMaxOpenConns ", maxOpenConns), func(t *testing.T) {
+			w := newWorld(t, qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t)})
+			w.db.SetMaxOpenConns(maxOpenConns)
+			w.retries = 0
+			rows := []int{w.newRow(t), w.newRow(t)}
+			const sagas = 16
+			var running sync.WaitGroup
+			for i := range sagas {
+				running.Go(func() { assert.NoError(t, w.inStep(t, w.run(add(rows[i%2], 1), add(rows[1-i%2], 1)))) })
+			}
+			running.Wait()
+			assert.Equal(t, []int{sagas, sagas}, []int{w.balance(t, rows[0]), w.balance(t, rows[1])})
+		})
+	}
 }
 
 func TestStepsIgnoreGlobalLocksOnRequest(t *testing.T) {
@@ -243,6 +295,23 @@ func TestRunInAStep(t *testing.T) {
 		})))
 		assert.Greater(t, time.Until(deadline), time.Minute)
 	})
+	t.Run("retries only conflicts, unless the options say otherwise", func(t *testing.T) {
+		attempts := func(retries int, failure error) (n int) {
+			opts := qiao.Options{Retries: retries, RetryDelay: time.Microsecond}
+			assert.ErrorIs(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error {
+				return w.q.RunWith(ctx, opts, func(context.Context) error {
+					n++
+					return failure
+				})
+			}), failure)
+			return n
+		}
+		assert.Equal(t, 21, attempts(0, qiao.ErrLockConflict))
+		assert.Equal(t, 3, attempts(2, qiao.ErrLockConflict))
+		assert.Equal(t, 1, attempts(-1, qiao.ErrLockConflict))
+		assert.Equal(t, 1, attempts(0, errDeclined))
+		assert.Equal(t, 1, attempts(0, tm.ErrMismatch))
+	})
 	t.Run("reports a write that it cannot undo", func(t *testing.T) {
 		rekey := statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", w.newRow(t)))
 		err := w.inStep(t, w.run(rekey, decline))
@@ -259,7 +328,7 @@ func TestRunInAStep(t *testing.T) {
 			}
 			row := w.newRow(t)
 			failing := func(ctx context.Context, db outbox.Execer) error {
-				return w.q.RunWith(ctx, qiao.Options{Propagation: propagation}, func(ctx context.Context) error {
+				return w.q.RunWith(ctx, qiao.Options{Propagation: propagation, Retries: -1}, func(ctx context.Context) error {
 					return sequence(add(row, 1), decline)(ctx, db)
 				})
 			}

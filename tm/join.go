@@ -15,6 +15,10 @@ import (
 var errIrreversible = fmt.Errorf("%w: the rollback has not undone a write that AT could not protect; "+
 	"undo it in the step's compensation, and do not return saga.NotDone", ErrHeuristic)
 
+// retriesInStep is the default of Options.Retries for a Run in a saga step. Steps share no locks outside of Run, so their
+// programs need not keep an order of rows, and a conflict would fail the whole saga. A step must be idempotent anyway.
+const retriesInStep = 20
+
 // join runs fn as a part of the transaction that ctx carries. If that transaction is a saga, fn's writes would not
 // become branches, so fn gets a transaction of its own within the saga.
 func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
@@ -27,6 +31,10 @@ func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Co
 	if deadline, ok := ctx.Deadline(); ok && opts.Timeout == 0 { // A step may take longer than the default timeout.
 		const maxTimeout = (math.MaxInt32 - 1) * time.Millisecond
 		opts.Timeout = min(max(time.Until(deadline), time.Millisecond), maxTimeout)
+	}
+	if opts.Retries == 0 {
+		opts.Retries = retriesInStep
+		opts.RetryFor = []ErrorRule{Is(ErrLockConflict)}
 	}
 	saga := xid.Active(ctx)
 	var scope *inflight.Scope

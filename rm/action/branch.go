@@ -102,6 +102,7 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 		return ctx, err
 	}
 	scope.Registered()
+	inflight.NoteOpaqueBranch(b.XID)
 	state := &shareState{coordinator: c, env: env, branch: b}
 	return context.WithValue(PhaseOne(ctx, b), shareStateKey{}, state), nil
 }

@@ -365,7 +365,7 @@ func Packages() []Package {
 		{"internal/connwait", false, "tracks the transactions that are queued for a database connection", []string{"internal/aging"}},
 		{"internal/aging", pure, "a map that forgets its oldest entries", nil},
 		{"internal/inflight", false, "tracks the writes and calls that a commit has to wait for, and collects their receipts",
-			[]string{"internal/inflight/ledger", "internal/hazard", "internal/preset"}},
+			[]string{"internal/inflight/ledger", "internal/aging", "internal/hazard", "internal/preset"}},
 		{"internal/inflight/ledger", pure, "records the branches and calls of one scope, and computes its receipts and periods", []string{"protocol/ext"}},
 		{"internal/preset", false, "the numbered sets of safe defaults, and those of the process", nil},
 		{"internal/hazard", false, "reports signs that a transaction may not be atomic", []string{"protocol/ext"}},

@@ -23,6 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
@@ -267,6 +268,26 @@ func TestTheFallbackRefusesOnlyStaleOverwrites(t *testing.T) {
 			}
 		}
 		assert.Empty(t, w.take())
+	})
+}
+
+func TestTheFallbackAcceptsASaveAfterItsOwnTCCAction(t *testing.T) {
+	inEachFallback(t, "ordinary", func(t *testing.T, b *bank, mode fallbackMode) {
+		b.useFallback(t, mode, datasource.Config{})
+		b.newWallet(t, 101)
+		nothing := func(context.Context, int) error { return nil }
+		reserve, err := tcc.Register(t.Context(), numberedRM(t, b.nodes[0], 2), tcc.Action[int]{
+			Name: "reserve", Confirm: nothing, Cancel: nothing,
+			Try: func(ctx context.Context, _ int) error {
+				return inAutocommit("UPDATE wallet SET n = 1 WHERE id = 101")(ctx, b.usual)
+			},
+		})
+		require.NoError(t, err)
+		ctx, end := b.begin(t)
+		defer end()
+		run(ctx, t, b.db, "SELECT n FROM wallet WHERE id = 101")
+		require.NoError(t, reserve.Try(ctx, 0))
+		assert.NoError(t, inAutocommit("UPDATE wallet SET n = 2 WHERE id = 101")(ctx, b.db))
 	})
 }
 

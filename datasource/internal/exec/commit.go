@@ -40,7 +40,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	// sentinel is a savepoint from the start of the transaction, which would then be
 	// gone. Unimaged means that rows were changed without being recorded, which
 	// happens only in a LocksOnly scope.
-	if t.needsSentinel() && !t.state.Failed() && (changed || t.journal.Unimaged) {
+	if t.needsSentinel() && !t.state.Failed() && (changed || len(t.journal.Unimaged) > 0) {
 		if err := t.checkSentinel(ctx); err != nil {
 			return t.conn.markDeadlock(t.abort(wrap.NotRepeatable(err)))
 		}
@@ -53,9 +53,9 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		return errors.Join(t.conn.markDeadlock(t.checkUsable()), t.rollback())
 	case changed && !t.state.Scope().LocksOnly:
 		return t.conn.markDeadlock(t.commitBranch(ctx))
-	case changed, t.journal.Unimaged:
+	case changed, len(t.journal.Unimaged) > 0:
 		// Outside of a global transaction no branch is registered, but the changed rows must be free of global locks.
-		if err := t.checkLocks(ctx); err != nil {
+		if err := t.locks.AwaitChangedFree(ctx); err != nil {
 			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
 		}
 	}
@@ -67,21 +67,6 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		return t.abort(wrap.NotRepeatable(err))
 	}
 	return nil
-}
-
-// checkLocks returns an error if another global transaction holds a row that this transaction has changed.
-func (t *Tx) checkLocks(ctx context.Context) error {
-	scope := t.state.Scope()
-	if scope.Tolerant && t.conn.source.Optional.Disconnected() {
-		t.conn.reportBypass(ctx, scope, "COMMIT", rm.ErrUnavailable)
-		return nil
-	}
-	err := t.locks.AwaitChangedFree(ctx)
-	if scope.Tolerant && errors.Is(err, rm.ErrUnavailable) && ctx.Err() == nil {
-		t.conn.reportBypass(ctx, scope, "COMMIT", err)
-		return nil
-	}
-	return err
 }
 
 // commitBranch registers the transaction as a branch, writes its undo record and commits. If the commit is known to

@@ -64,9 +64,6 @@ func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (ne
 	if c.tx != nil && c.tx.endedByText {
 		return false, errEndedByText
 	}
-	if scope.LocksOnly && c.source.Optional.Disconnected() {
-		return false, rm.ErrUnavailable
-	}
 	if err := c.readQuoteMode(ctx, query); err != nil {
 		return true, nil // Execute reports a failure of the connection.
 	}
@@ -86,6 +83,8 @@ func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (ne
 			return false, errors.New("its text also sets sql_mode")
 		case st.Savepoint.Verb != 0 && c.tx == nil:
 			return false, errManualControl
+		case scope.LocksOnly && st.Kind == sqlparse.SelectForUpdate && c.source.Optional.Disconnected():
+			continue // A write that follows is still checked.
 		}
 		needed = needed || !scope.LocksOnly || plan.Protected(st) || st.Savepoint.Verb != 0 || c.asksAboutLastWrite(scope, st)
 	}
@@ -108,7 +107,7 @@ func (c *Conn) commitsByText(query string) bool {
 // which no rollback can undo afterwards.
 func (t *Tx) beforeTextCommit(ctx context.Context, query string) error {
 	if !t.journal.Keys().Empty() {
-		if err := t.checkLocks(ctx); err != nil {
+		if err := t.locks.AwaitChangedFree(ctx); err != nil {
 			return fmt.Errorf("check the global locks before a statement that commits: %w", err)
 		}
 		if scope := t.state.Scope(); !scope.LocksOnly {
@@ -145,7 +144,7 @@ func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.
 	if err == nil && plan.Writes(r.Parsed) {
 		c.lastWrite = result.Summary
 	}
-	if !c.tolerates(scope, err) || (c.tx != nil && c.tx.state.Failed()) {
+	if !c.tolerates(scope, call, err) || (c.tx != nil && c.tx.state.Failed()) {
 		return result, err
 	}
 
@@ -173,7 +172,7 @@ func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call
 	}
 	if t.state.Restartable() {
 		result, err := c.dispatch(ctx, scope, call, unproven)
-		if c.tolerates(scope, err) && t.state.Failed() {
+		if c.tolerates(scope, call, err) && t.state.Failed() {
 			_ = t.restart(noWait) // After an error, the transaction stays failed.
 		}
 		return result, err
@@ -195,15 +194,18 @@ func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call
 		t.recordError(err, true /* changed */)
 		return result, err
 	}
-	if c.tolerates(scope, err) {
+	if c.tolerates(scope, call, err) {
 		_ = t.state.Reset(checkpoint.Discard(ctx)) // After an error, the transaction stays failed.
 	}
 	return result, err
 }
 
 // tolerates reports whether a statement that has failed with err should run unprotected.
-func (c *Conn) tolerates(scope Scope, err error) bool {
-	return c.isObstacle(err) || (scope.LocksOnly && sqlerr.IsAny(err, rm.ErrUnavailable, sidepool.ErrUnavailable))
+func (c *Conn) tolerates(scope Scope, call strategy.Call, err error) bool {
+	if errors.Is(err, rm.ErrUnavailable) {
+		return scope.LocksOnly && !plan.Writes(call.Request.Parsed)
+	}
+	return c.isObstacle(err) || (scope.LocksOnly && errors.Is(err, sidepool.ErrUnavailable))
 }
 
 // isObstacle reports whether err may be due to the limits of AT, so that the plain driver may accept the statement.

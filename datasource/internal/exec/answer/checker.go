@@ -122,6 +122,9 @@ func (a *Checker) waitLimit() time.Duration {
 // answer stands, it returns statementErr. Otherwise it returns an error that asks for another attempt or fails the
 // statement.
 func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statementErr error) error {
+	if s.Locks.Offline() {
+		return statementErr
+	}
 	deps := dependencies(ctx, s, statementErr)
 	if len(deps) == 0 {
 		return statementErr

@@ -39,9 +39,9 @@ func RowsMoved(table *schema.Table, format string, args ...any) error {
 type Journal struct {
 	// Locks holds the keys of the exclusive locks.
 	Locks image.Locks
-	// Unimaged is true if Locks includes rows that were changed without images, and so have no entry. This happens only
-	// outside of global transactions, where COMMIT just checks the locks.
-	Unimaged bool
+	// Unimaged lists the tables of the rows in Locks that were changed without images, and so have no entry. This happens
+	// only outside of global transactions, where COMMIT just checks the locks.
+	Unimaged []*schema.Table
 	// Overflow is the refusal of CheckSize, once the work of a callback has exceeded the limits of a branch.
 	Overflow error
 
@@ -74,6 +74,17 @@ func New(source *config.Source) Journal { return Journal{source: source, Locks: 
 
 // Changes returns the entries with their tables.
 func (j *Journal) Changes() []rollback.Change { return j.changes }
+
+// Tables returns the tables of the rows in Keys.
+func (j *Journal) Tables() []*schema.Table {
+	tables := slices.Clone(j.Unimaged)
+	for _, c := range j.changes {
+		if !slices.Contains(tables, c.Table) {
+			tables = append(tables, c.Table)
+		}
+	}
+	return tables
+}
 
 // Unchanged reports whether the journal has entries, and all of them are updates that left their rows unchanged.
 func (j *Journal) Unchanged() bool {

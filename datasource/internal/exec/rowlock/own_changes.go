@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/undo"
+	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 // ownChanges lists the changes that the global transaction has made, in any process, to the tables that the local
@@ -72,7 +73,7 @@ func (o *ownChanges) lead(ctx context.Context, row uint64, column string, from, 
 func (o *ownChanges) acceptsUnknownWriter(ctx context.Context, read rowRead, row uint64, column string) bool {
 	o.load(ctx)
 	l := o.locker
-	mayBeOwn := o.inexact || o.recomputed[cell{row, column}] || l.triggerMayHaveWritten(read.table)
+	mayBeOwn := o.inexact || o.recomputed[cell{row, column}] || l.triggerMayHaveWritten(read.table) || inflight.HasOpaqueBranch(l.xid())
 	if read.exposed || !mayBeOwn {
 		return false
 	}
@@ -114,7 +115,7 @@ func (o *ownChanges) load(ctx context.Context) {
 		return
 	}
 	o.loaded = true
-	records, complete, err := o.records(ctx)
+	records, complete, err := o.locker.currentRecords(ctx, o.locker.source.UndoLog.All)
 	if err != nil {
 		o.err = fmt.Errorf("read the undo records, to learn who has changed a row since it was read: %w", err)
 		return
@@ -122,8 +123,8 @@ func (o *ownChanges) load(ctx context.Context) {
 	o.inexact = !complete
 	o.recomputed = map[cell]bool{}
 	tables := map[string]*schema.Table{}
-	for _, c := range o.locker.journal.Changes() {
-		tables[strings.ToLower(c.Table.FullName())] = c.Table
+	for _, table := range o.locker.journal.Tables() {
+		tables[strings.ToLower(table.FullName())] = table
 	}
 	for _, record := range records {
 		o.inexact = o.inexact || record.Java
@@ -135,14 +136,16 @@ func (o *ownChanges) load(ctx context.Context) {
 	}
 }
 
-// records returns the readable undo records of the global transaction. complete is false if there are others.
-func (o *ownChanges) records(ctx context.Context) (records []*undolog.Stored, complete bool, err error) {
-	l := o.locker
+// recordQuery is a method of undolog.Log that selects undo records by an XID.
+type recordQuery func(ctx context.Context, s dialect.Session, xid string) (records []*undolog.Stored, complete bool, err error)
+
+// currentRecords runs query for the transaction's owner, on a connection that sees the records of the journal's rows.
+func (l *Locker) currentRecords(ctx context.Context, query recordQuery) (records []*undolog.Stored, complete bool, err error) {
 	read := func(s dialect.Session) (err error) {
-		records, complete, err = l.source.UndoLog.All(ctx, s, l.xid())
+		records, complete, err = query(ctx, s, l.Owner(ctx))
 		return err
 	}
-	mayHaveOldSnapshot := l.session.Caps.ScanLocks && !l.tx.Implicit()
+	mayHaveOldSnapshot := l.session.Caps.ScanLocks && (!l.tx.Implicit() || l.tx.Scope().LocksOnly)
 	if mayHaveOldSnapshot || l.session.Path() != "" { // another role may not see undo_log
 		err = l.source.Side.Try(ctx, read)
 	} else {

@@ -110,6 +110,17 @@ func (l *Locker) report(ctx context.Context, branchID int64, status protocol.Bra
 // AwaitChangedFree is like AwaitFree, for the rows in the journal. Other transactions may hold shared locks on the rows
 // of which this transaction has only moved counters.
 func (l *Locker) AwaitChangedFree(ctx context.Context) error {
+	if l.Offline() && l.blocksNoRollback(ctx) {
+		return nil
+	}
+	err := l.askAboutChanged(ctx)
+	if l.tx.Scope().Callback() && errors.Is(err, rm.ErrUnavailable) && l.blocksNoRollback(ctx) {
+		return nil
+	}
+	return err
+}
+
+func (l *Locker) askAboutChanged(ctx context.Context) error {
 	keys := l.journal.Keys()
 	// A lock query has no shared mode, but a reservation does.
 	canReserve, _ := l.source.Optional.Reservations()

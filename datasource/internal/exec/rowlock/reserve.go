@@ -35,7 +35,7 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
 	autocommitOutsideGlobal := l.xid() == "" && l.tx.Implicit()
-	if autocommitOutsideGlobal || l.timedOut != nil || noWait {
+	if autocommitOutsideGlobal || l.timedOut != nil || noWait || l.Offline() {
 		return
 	}
 	supported, bypassed := l.source.Optional.Reservations()

@@ -14,10 +14,11 @@ import (
 // sharingSuspension is how long explicit transactions take only exclusive locks after suspendSharing.
 const sharingSuspension = time.Minute
 
-// CoordinatorShares reports whether the coordinator supports shared locks.
+// CoordinatorShares reports whether the coordinator supports shared locks. Without a coordinator, the undo log tells
+// debits from other changes.
 func (l *Locker) CoordinatorShares(ctx context.Context) bool {
 	c := l.source.Optional.Sharer
-	return c != nil && c.SharesLocks(ctx)
+	return l.Offline() || (c != nil && c.SharesLocks(ctx))
 }
 
 // MayShare reports whether a debit of a counter may take shared locks in this transaction.

@@ -67,6 +67,7 @@ type RowLocks interface {
 	HasSharedRead(table *schema.Table) bool
 	SharingSuspended() bool
 	MayAcquire() bool
+	Offline() bool
 	QueuesInPlace() bool
 	MayRegisterEarly() bool
 	MayShare(ctx context.Context) bool

@@ -111,8 +111,10 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 		if err := s.Journal.Locks.Add(t.Table, rows); err != nil && !errors.Is(err, image.ErrUnlockable) {
 			return session.Result{}, err
 		}
+		if !s.Journal.Locks.Empty() && !slices.Contains(s.Journal.Unimaged, t.Table) {
+			s.Journal.Unimaged = append(s.Journal.Unimaged, t.Table)
+		}
 	}
-	s.Journal.Unimaged = !s.Journal.Locks.Empty() // Make COMMIT check the locks, although there are no undo entries.
 	out, err := s.run(ctx)
 	return out.Result, err
 }
