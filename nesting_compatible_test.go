@@ -200,8 +200,8 @@ func TestAStepBlocksNoRollbackWhileTheCoordinatorIsDown(t *testing.T) {
 		cfg.Counters = "account.n"
 		w := newWorld(t, cfg)
 		free, held, debited := w.newRow(t), w.newRow(t), w.newRow(t)
-		w.setUp(t, "CREATE TABLE seat (id INT PRIMARY KEY, hall INT, place INT, UNIQUE (hall, place))", "INSERT INTO seat VALUES (1, 1, 1)")
-		w.hold(t, sequence(add(held, 10), add(debited, -1), statement("UPDATE seat SET place = 2")))
+		w.setUp(t, "CREATE TABLE seat (id INT PRIMARY KEY, hall INT, place INT, price INT, UNIQUE (hall, place))", "INSERT INTO seat VALUES (1, 1, 1, 0), (3, 3, 3, 0)")
+		w.hold(t, sequence(add(held, 10), add(debited, -1), statement("UPDATE seat SET place = 2 WHERE id = 1")))
 		require.NoError(t, w.coordinator.Close())
 		require.Eventually(t, func() bool { return !w.q.Connected() }, time.Minute, time.Millisecond)
 		inStep := func(timeout time.Duration, body work) error {
@@ -212,11 +212,11 @@ func TestAStepBlocksNoRollbackWhileTheCoordinatorIsDown(t *testing.T) {
 			}, nothing, nothing)(t.Context(), w.db)
 		}
 
-		harmless := sequence(add(free, 1), add(debited, 3), add(-1 /* no such row */, 1))
+		harmless := sequence(add(free, 1), add(debited, 3), add(-1 /* no such row */, 1), statement("UPDATE seat SET price = 9 WHERE id = 3"))
 		assert.NoError(t, inStep(10*time.Second, sequence(harmless, w.localTx(harmless))))
 		for _, harmful := range []work{
 			add(held, 1),
-			statement("INSERT INTO seat VALUES (2, 1, 1)"),
+			statement("INSERT INTO seat VALUES (2, 1, 1, 0)"),
 			w.localTx(add(free, 1), add(held, 1)),
 			statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", held)),
 			statement(fmt.Sprint("UPDATE account SET n = 0 WHERE id = ", debited)),
@@ -227,22 +227,32 @@ func TestAStepBlocksNoRollbackWhileTheCoordinatorIsDown(t *testing.T) {
 	})
 }
 
-func TestRunsInStepsMayChangeRowsInAnyOrder(t *testing.T) {
-	for _, maxOpenConns := range []int{0, 1} {
-		t.Run(fmt.Sprint("SetMaxOpenConns ", maxOpenConns), func(t *testing.T) {
-			w := newWorld(t, qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t)})
-			w.db.SetMaxOpenConns(maxOpenConns)
-			w.retries = 0
-			rows := []int{w.newRow(t), w.newRow(t)}
-			const sagas = 16
-			var running sync.WaitGroup
-			for i := range sagas {
-				running.Go(func() { assert.NoError(t, w.inStep(t, w.run(add(rows[i%2], 1), add(rows[1-i%2], 1)))) })
-			}
-			running.Wait()
-			assert.Equal(t, []int{sagas, sagas}, []int{w.balance(t, rows[0]), w.balance(t, rows[1])})
-		})
-	}
+func TestTheUndoLogAnswersForPartitionsAndSnapshots(t *testing.T) {
+	w := newWorld(t, impatient("pgx", testenv.PostgreSQL(t)))
+	w.setUp(t, "CREATE TABLE event (day INT PRIMARY KEY) PARTITION BY RANGE (day)", "CREATE TABLE event_0 PARTITION OF event DEFAULT",
+		"CREATE TABLE member (id INT PRIMARY KEY, name TEXT, live BOOL, n INT)", "CREATE UNIQUE INDEX ON member (name) WHERE live",
+		"INSERT INTO member VALUES (1, 'ann', true, 0)")
+	row := w.newRow(t)
+	err := w.codeSaga(w.standalone, func(ctx context.Context, db outbox.Execer) error {
+		txCtx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		tx, err := w.db.BeginTx(txCtx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		if err != nil {
+			return err
+		}
+		assert.NoError(t, statement("SELECT n FROM account")(ctx, tx))
+		w.hold(t, sequence(statement("DELETE FROM account"), statement("UPDATE member SET n = 1")))
+		assert.NoError(t, w.coordinator.Close())
+		assert.Eventually(t, func() bool { return !w.q.Connected() }, time.Minute, time.Millisecond)
+
+		assert.NoError(t, statement("INSERT INTO event VALUES (1)")(ctx, db))
+		assert.NoError(t, statement("INSERT INTO member VALUES (2, 'bob', true, 0)")(ctx, db))
+		assert.NoError(t, statement(fmt.Sprintf("INSERT INTO account VALUES (%d, 5)", row))(ctx, tx))
+		time.AfterFunc(time.Second, cancel) // ends the wait for the coordinator
+		return tx.Commit()
+	}, nothing, nothing)(t.Context(), w.db)
+	assert.Error(t, err)
+	assert.Zero(t, w.number(t, "SELECT count(*) FROM account"))
 }
 
 func TestStepsIgnoreGlobalLocksOnRequest(t *testing.T) {
@@ -295,22 +305,15 @@ func TestRunInAStep(t *testing.T) {
 		})))
 		assert.Greater(t, time.Until(deadline), time.Minute)
 	})
-	t.Run("retries only conflicts, unless the options say otherwise", func(t *testing.T) {
-		attempts := func(retries int, failure error) (n int) {
-			opts := qiao.Options{Retries: retries, RetryDelay: time.Microsecond}
-			assert.ErrorIs(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error {
-				return w.q.RunWith(ctx, opts, func(context.Context) error {
-					n++
-					return failure
-				})
-			}), failure)
-			return n
-		}
-		assert.Equal(t, 21, attempts(0, qiao.ErrLockConflict))
-		assert.Equal(t, 3, attempts(2, qiao.ErrLockConflict))
-		assert.Equal(t, 1, attempts(-1, qiao.ErrLockConflict))
-		assert.Equal(t, 1, attempts(0, errDeclined))
-		assert.Equal(t, 1, attempts(0, tm.ErrMismatch))
+	t.Run("names the remedy for a deadlock, and does not repeat its function unasked", func(t *testing.T) {
+		calls := 0
+		err := w.inStep(t, w.run(func(context.Context, outbox.Execer) error {
+			calls++
+			return tm.ErrDeadlock
+		}))
+		assert.ErrorIs(t, err, tm.ErrDeadlock)
+		assert.ErrorContains(t, err, "tm.Supports")
+		assert.Equal(t, 1, calls)
 	})
 	t.Run("reports a write that it cannot undo", func(t *testing.T) {
 		rekey := statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", w.newRow(t)))
@@ -328,7 +331,7 @@ func TestRunInAStep(t *testing.T) {
 			}
 			row := w.newRow(t)
 			failing := func(ctx context.Context, db outbox.Execer) error {
-				return w.q.RunWith(ctx, qiao.Options{Propagation: propagation, Retries: -1}, func(ctx context.Context) error {
+				return w.q.RunWith(ctx, qiao.Options{Propagation: propagation}, func(ctx context.Context) error {
 					return sequence(add(row, 1), decline)(ctx, db)
 				})
 			}
@@ -495,7 +498,7 @@ func TestRunUsesALocalTransactionOfItsStep(t *testing.T) {
 	assert.ErrorIs(t, w.inStep(t, w.localTx(runOnTx(add(row, 1), commit, decline))), tm.ErrHeuristic)
 }
 
-func TestACompensationWaitsLongerThanLockWait(t *testing.T) {
+func TestCompensationsAndRunsInStepsWaitLongerThanLockWait(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t)})
 	row := w.newRow(t)
@@ -506,13 +509,14 @@ func TestACompensationWaitsLongerThanLockWait(t *testing.T) {
 	for _, undo := range undos {
 		running.Go(func() { _ = w.codeSaga(w.standalone, nothing, result.absorb(undo), decline)(t.Context(), w.db) })
 	}
+	running.Go(func() { result.set(w.inStep(t, w.run(add(row, 1)))) })
 	for range 2 { // Each step waits for LockWait.
 		assert.ErrorIs(t, w.inStep(t, add(row, 100)), qiao.ErrLockConflict)
 	}
 	rollBack()
 	running.Wait()
 	assert.NoError(t, result.get(t))
-	assert.Equal(t, len(undos), w.balance(t, row))
+	assert.Equal(t, len(undos)+1, w.balance(t, row))
 }
 
 func TestRunInAStepWarnsOfALocalTable(t *testing.T) {

@@ -59,13 +59,11 @@ type world struct {
 	// coordinated has saga.Config.Coordinator, and standalone does not.
 	coordinated, standalone *saga.Engine
 	lastID                  atomic.Int64
-	// retries is Options.Retries for run. Most tests expect their conflicts, so they want no retries.
-	retries int
 }
 
 func newWorld(t *testing.T, cfg qiao.DBConfig) *world {
 	ctx := t.Context()
-	w := &world{retries: -1}
+	w := new(world)
 	var err error
 	w.coordinator, err = servertest.NewServer()
 	require.NoError(t, err)
@@ -154,8 +152,7 @@ func (w *world) hold(t *testing.T, change work) (rollBack func()) {
 // run returns work that does the parts in one Run.
 func (w *world) run(parts ...work) work {
 	return func(ctx context.Context, _ outbox.Execer) error {
-		opts := qiao.Options{Name: "run", Retries: w.retries}
-		return w.q.RunWith(ctx, opts, func(ctx context.Context) error { return sequence(parts...)(ctx, w.db) })
+		return w.q.Run(ctx, "run", func(ctx context.Context) error { return sequence(parts...)(ctx, w.db) })
 	}
 }
 

@@ -25,7 +25,7 @@ var (
 //   - Timeout is the time after which the coordinator rolls the transaction back. Default: Config.TM.Timeout, or else
 //     60 s.
 //   - Retries is how often the function may run again, each time in a new transaction. Default 0. Anything that the
-//     function does outside of the transaction is repeated. In a saga's step, lock conflicts are retried by default.
+//     function does outside of the transaction is repeated.
 //   - RetryFor selects the errors that are retried. Default: [ErrLockConflict] and [tm.ErrMismatch].
 //   - RetryDelay is the mean delay before the first retry. It doubles up to six times. Default 20 ms.
 //   - BusinessKey is your own name for the transaction, such as an order number, by which operators can find it.

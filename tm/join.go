@@ -15,10 +15,6 @@ import (
 var errIrreversible = fmt.Errorf("%w: the rollback has not undone a write that AT could not protect; "+
 	"undo it in the step's compensation, and do not return saga.NotDone", ErrHeuristic)
 
-// retriesInStep is the default of Options.Retries for a Run in a saga step. Steps share no locks outside of Run, so their
-// programs need not keep an order of rows, and a conflict would fail the whole saga. A step must be idempotent anyway.
-const retriesInStep = 20
-
 // join runs fn as a part of the transaction that ctx carries. If that transaction is a saga, fn's writes would not
 // become branches, so fn gets a transaction of its own within the saga.
 func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
@@ -32,10 +28,6 @@ func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Co
 		const maxTimeout = (math.MaxInt32 - 1) * time.Millisecond
 		opts.Timeout = min(max(time.Until(deadline), time.Millisecond), maxTimeout)
 	}
-	if opts.Retries == 0 {
-		opts.Retries = retriesInStep
-		opts.RetryFor = []ErrorRule{Is(ErrLockConflict)}
-	}
 	saga := xid.Active(ctx)
 	var scope *inflight.Scope
 	err := m.launchWithRetries(ctx, opts, func(ctx context.Context) error {
@@ -44,6 +36,11 @@ func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Co
 	})
 	if err != nil && scope.Irreversible() {
 		return joinErrors(nonRetryable(err), errIrreversible)
+	}
+	if errors.Is(err, ErrDeadlock) {
+		// Do not retry unasked. Even in an idempotent step, fn may consume its input, such as a request's body.
+		return fmt.Errorf("%w; a Run in a saga step holds global locks: change rows in a fixed order, set Options.Retries, "+
+			"or use the propagation tm.Supports if its writes need no rollback", err)
 	}
 	return err
 }

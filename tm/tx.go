@@ -106,8 +106,7 @@ type Options struct {
 	Hooks []Hook
 	// Retries is the maximum number of times that Run calls its function again, each time in a new transaction with a
 	// new Timeout. Anything that the function does outside of the transaction is repeated. A Run that joins a
-	// transaction never retries. In a step of a saga with a coordinator, zero means 20 retries of ErrLockConflict alone,
-	// and a negative value means none.
+	// transaction never retries.
 	//
 	// Before a retry, Run waits up to Timeout until every branch is rolled back (but see
 	// Config.IgnoreUnfinishedRollback) and every function started with Go has returned. If they have not, it does not

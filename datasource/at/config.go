@@ -149,8 +149,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// compensationWait returns how long a saga's compensation waits for a row, or zero if the user has chosen the waits.
-func (c Config) compensationWait() time.Duration {
+// sagaWait returns how long a compensation, or a Run in a saga step, waits for a row. It is zero if the user has chosen
+// the waits.
+func (c Config) sagaWait() time.Duration {
 	if c.LockWait > 0 || c.HoldWait > 0 {
 		return 0
 	}

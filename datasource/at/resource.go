@@ -127,7 +127,7 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		// HoldWait if the user has set that, and otherwise LockWait.
 		QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
 
-		CompensationWait: given.compensationWait(),
+		SagaWait: given.sagaWait(),
 
 		BareDeadlockErrors: cfg.BareDeadlockErrors,
 		LockReads:          cfg.Isolation == LockReads || presetReads,

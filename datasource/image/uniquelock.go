@@ -226,6 +226,9 @@ func indexPrefix(value any, length int) any {
 // uniqueKeyPrefix is the prefix of the lock keys for unique values.
 const uniqueKeyPrefix = "~"
 
+// MayLockUniqueValue reports whether a lock key has the form of those that AddUnique adds.
+func MayLockUniqueValue(key string) bool { return strings.HasPrefix(key, uniqueKeyPrefix) }
+
 // foldText removes accents and folds the case of text.
 func foldText(text string) string {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {

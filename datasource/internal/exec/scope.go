@@ -19,7 +19,11 @@ import (
 // must be respected, and otherwise the unprotected zero Scope.
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
-		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Tolerant: xid.EnclosingSaga(ctx) != "", Timeout: inflight.CallerTimeoutOf(ctx)}
+		global := Scope{XID: x, Caller: inflight.ScopeOf(ctx), Tolerant: xid.EnclosingSaga(ctx) != "", Timeout: inflight.CallerTimeoutOf(ctx)}
+		if global.Tolerant && s.detectsDeadlocks() {
+			global.LongWait = s.SagaWait
+		}
+		return global
 	}
 	respect, set := sqlctx.GlobalLocks(ctx)
 	if respect || (!set && s.GlobalLocks) { // the context overrides the data source's setting
@@ -33,9 +37,15 @@ func (s *Source) scope(ctx context.Context) Scope {
 	}
 	callback := Scope{LocksOnly: true, Tolerant: true, Timeout: inflight.CallerTimeoutOf(ctx)}
 	if sqlctx.IsCompensation(ctx) {
-		callback.LongWait = s.CompensationWait
+		callback.LongWait = s.SagaWait
 	}
 	return callback
+}
+
+// detectsDeadlocks reports whether the coordinator has a lock queue, in which a long wait is safe.
+func (s *Source) detectsDeadlocks() bool {
+	queues, _ := s.Optional.Reservations()
+	return queues
 }
 
 // Protects reports whether work that begins with ctx must go through the executor, because it belongs to a global

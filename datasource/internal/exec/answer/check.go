@@ -324,6 +324,9 @@ func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) e
 		return a.warn(ctx, d, reason)
 	}
 	if !errors.Is(reason, rm.ErrLockConflict) {
+		if a.state.Scope().Callback() { // A saga must continue without a coordinator.
+			return a.warn(ctx, d, reason)
+		}
 		reason = &rm.LockConflict{Message: reason.Error()}
 	}
 	return fmt.Errorf("table %s: the statement's answer rests on a row that may be undecided; "+

@@ -67,8 +67,8 @@ type Source struct {
 	// explicit transaction. HoldWait limits a wait for rows that are already locked in the database. LockPoll is the
 	// polling interval.
 	LockWait, HoldWait, QueueWait, LockPoll time.Duration
-	// CompensationWait, unless it is zero, replaces LockWait and QueueWait for the local writes of a saga's compensation.
-	CompensationWait time.Duration
+	// SagaWait, unless it is zero, replaces LockWait and QueueWait for the writes of a compensation, or of a Run in a step.
+	SagaWait time.Duration
 	// Pipelining is true if statements may share a round trip, where the driver supports that.
 	Pipelining bool
 	// DSNCountsFound reports whether the DSN asks the server to count matched rows instead of changed rows. It is nil

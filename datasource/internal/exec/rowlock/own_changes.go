@@ -115,7 +115,7 @@ func (o *ownChanges) load(ctx context.Context) {
 		return
 	}
 	o.loaded = true
-	records, complete, err := o.locker.currentRecords(ctx, o.locker.source.UndoLog.All)
+	records, complete, err := o.records(ctx)
 	if err != nil {
 		o.err = fmt.Errorf("read the undo records, to learn who has changed a row since it was read: %w", err)
 		return
@@ -136,16 +136,14 @@ func (o *ownChanges) load(ctx context.Context) {
 	}
 }
 
-// recordQuery is a method of undolog.Log that selects undo records by an XID.
-type recordQuery func(ctx context.Context, s dialect.Session, xid string) (records []*undolog.Stored, complete bool, err error)
-
-// currentRecords runs query for the transaction's owner, on a connection that sees the records of the journal's rows.
-func (l *Locker) currentRecords(ctx context.Context, query recordQuery) (records []*undolog.Stored, complete bool, err error) {
+// records returns the readable undo records of the global transaction. complete is false if there are others.
+func (o *ownChanges) records(ctx context.Context) (records []*undolog.Stored, complete bool, err error) {
+	l := o.locker
 	read := func(s dialect.Session) (err error) {
-		records, complete, err = query(ctx, s, l.Owner(ctx))
+		records, complete, err = l.source.UndoLog.All(ctx, s, l.xid())
 		return err
 	}
-	mayHaveOldSnapshot := l.session.Caps.ScanLocks && (!l.tx.Implicit() || l.tx.Scope().LocksOnly)
+	mayHaveOldSnapshot := l.session.Caps.ScanLocks && !l.tx.Implicit()
 	if mayHaveOldSnapshot || l.session.Path() != "" { // another role may not see undo_log
 		err = l.source.Side.Try(ctx, read)
 	} else {

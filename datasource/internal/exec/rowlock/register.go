@@ -110,11 +110,13 @@ func (l *Locker) report(ctx context.Context, branchID int64, status protocol.Bra
 // AwaitChangedFree is like AwaitFree, for the rows in the journal. Other transactions may hold shared locks on the rows
 // of which this transaction has only moved counters.
 func (l *Locker) AwaitChangedFree(ctx context.Context) error {
-	if l.Offline() && l.blocksNoRollback(ctx) {
-		return nil
+	if l.Offline() {
+		if err := l.awaitFreeOffline(ctx); !errors.Is(err, errReconnected) {
+			return err
+		}
 	}
 	err := l.askAboutChanged(ctx)
-	if l.tx.Scope().Callback() && errors.Is(err, rm.ErrUnavailable) && l.blocksNoRollback(ctx) {
+	if l.tx.Scope().Callback() && errors.Is(err, rm.ErrUnavailable) && l.checkUndoLog(ctx) == nil {
 		return nil
 	}
 	return err
