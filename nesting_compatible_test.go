@@ -502,7 +502,7 @@ func TestCompensationsAndRunsInStepsWaitLongerThanLockWait(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t)})
 	row := w.newRow(t)
-	undos := []work{add(row, 1), w.localTx(add(row, 1)), w.localTx(add(w.newRow(t), 1), add(row, 1))}
+	undos := []work{add(row, 1), w.localTx(add(row, 1))}
 	rollBack := w.hold(t, add(row, 10))
 	var result outcome
 	var running sync.WaitGroup
@@ -510,9 +510,9 @@ func TestCompensationsAndRunsInStepsWaitLongerThanLockWait(t *testing.T) {
 		running.Go(func() { _ = w.codeSaga(w.standalone, nothing, result.absorb(undo), decline)(t.Context(), w.db) })
 	}
 	running.Go(func() { result.set(w.inStep(t, w.run(add(row, 1)))) })
-	for range 2 { // Each step waits for LockWait.
-		assert.ErrorIs(t, w.inStep(t, add(row, 100)), qiao.ErrLockConflict)
-	}
+	// These two wait only for LockWait. The second has database locks, for which the holder could wait unnoticed.
+	assert.ErrorIs(t, w.inStep(t, add(row, 100)), qiao.ErrLockConflict)
+	assert.ErrorIs(t, w.inStep(t, w.run(w.localTx(add(w.newRow(t), 1), add(row, 100)))), qiao.ErrLockConflict)
 	rollBack()
 	running.Wait()
 	assert.NoError(t, result.get(t))

@@ -26,6 +26,8 @@ var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "procedure-in-run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goOnPostgreSQL, run: failedRunUndoesAProcedure},
 	{name: "saga-in-run", states: "guarantees.md#all-or-nothing", only: goCaller, run: rollbackUndoesASaga},
 	{name: "run-in-try", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInATryKeepsNothing},
+	{name: "try-before-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(true)},
+	{name: "try-after-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(false)},
 	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
 }}
 
@@ -200,4 +202,29 @@ func failedRunInATryKeepsNothing(r *run) {
 	r.mustFailWith(errDeclined, tx.do(command{Op: opTry, Args: []any{try, r.register(doingNothing), r.register(doingNothing)}}))
 	tx.rollBack()
 	r.expectStored(r.orderDB, loadPrice, 100)
+}
+
+// tryAndWriteShareARow rolls back an AT write and a TCC action on one row. Each statement also advances a column, as an
+// ORM does with a version or a timestamp.
+func tryAndWriteShareARow(tryFirst bool) func(*run) {
+	return func(r *run) {
+		moving := func(amount int) handler {
+			return executing("UPDATE product SET stock = stock + ?, price = price + 1 WHERE id = ?", amount, r.id)
+		}
+		trying := func(s *session) error {
+			return s.do(command{Op: opTry, Args: []any{r.register(moving(-5)), r.register(doingNothing), r.register(moving(5))}})
+		}
+		steps := inOrder(moving(-30), trying)
+		if tryFirst {
+			steps = inOrder(trying, moving(-30))
+		}
+		tx := r.begin()
+		r.must(steps(tx.session))
+		tx.ended = true
+		r.mustFailWith(errDeclined, tx.do(endWith(errDeclined)))
+		if tryFirst {
+			r.must(r.awaitEnd(tx.xid))
+		}
+		r.expectStored(r.orderDB, loadStock, 100)
+	}
 }

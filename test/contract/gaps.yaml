@@ -50,6 +50,12 @@
   fails: [run-in-try]
   failure: the database has 70
 
+- case: a row that one transaction changes under AT and then in a TCC try, if `Cancel` does not restore it exactly
+  reason: AT's rollback cannot tell the action's change from a stranger's, so it reports a dirty row.
+  where: [{}]
+  fails: [try-after-write]
+  failure: the database has (65|70)
+
 # Stores
 
 - case: lists of over 500 rows and aggregates of over 100, on the embedded log, with a counter or in a read-only snapshot

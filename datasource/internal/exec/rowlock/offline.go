@@ -36,7 +36,7 @@ func (l *Locker) Offline() bool { return l.tx.Scope().Callback() && l.source.Opt
 func (l *Locker) awaitFreeOffline(ctx context.Context) error {
 	poller := sidepool.Poller{
 		For:      "the coordinator",
-		Wait:     l.limitWait(max(offlineWait, l.tx.Scope().LongWait)),
+		Wait:     l.limitWait(offlineWait),
 		Interval: offlinePoll,
 		Retry:    func(err error) bool { return errors.Is(err, rm.ErrUnavailable) },
 	}

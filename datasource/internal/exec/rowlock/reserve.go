@@ -29,7 +29,7 @@ import (
 // StartStatement must be called before each statement. It decides whether the statement reserves its rows, and sets the
 // deadline for its wait. st is nil for a group of statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
-	l.deadline = time.Now().Add(l.limitWait(max(l.source.QueueWait, l.tx.Scope().LongWait)))
+	l.deadline = time.Now().Add(l.limitWait(max(l.source.QueueWait, l.longWait())))
 	l.reservesRows = false
 	l.plan = nil
 
@@ -199,14 +199,21 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	return nil
 }
 
-// awaitGrant calls reserve. For a LongWait it repeats the request, because the client limits the wait of each request.
+// longWait returns the scope's LongWait, unless the transaction has database locks. The row's holder may need those, and
+// neither the coordinator nor the database would see that deadlock.
+func (l *Locker) longWait() time.Duration {
+	if !l.waitsUnlocked() {
+		return 0
+	}
+	return l.tx.Scope().LongWait
+}
+
+// awaitGrant calls reserve. For a long wait it repeats the request, because the client limits the wait of each request.
 func (l *Locker) awaitGrant(ctx context.Context, keys lockkey.Set, wait time.Duration) error {
-	if l.tx.Scope().LongWait == 0 {
+	if l.longWait() == 0 {
 		return l.reserve(ctx, keys, wait)
 	}
-	poller := sidepool.Poller{For: "global locks", Wait: wait, Interval: l.source.LockPoll, Retry: func(err error) bool {
-		return CanWait(err) && (l.waitsUnlocked() || mayWaitWithLocks(err))
-	}}
+	poller := sidepool.Poller{For: "global locks", Wait: wait, Interval: l.source.LockPoll, Retry: CanWait}
 	return poller.Do(ctx, func(left time.Duration) error { return l.reserve(ctx, keys, left) })
 }
 
