@@ -138,11 +138,11 @@ func mayBelongTo(table *schema.Table, entry undo.Entry) bool {
 func hidesUniqueValue(table *schema.Table, row image.Row) bool {
 	for _, key := range table.Unique {
 		affects := func(f image.Field) bool {
-			indexed := slices.ContainsFunc(key.Columns, func(c schema.UniqueColumn) bool { return strings.EqualFold(c.Name, f.Name) })
+			indexed := slices.ContainsFunc(key.Columns, func(c schema.UniqueColumn) bool { return strings.EqualFold(cmp.Or(c.Name, c.Folds), f.Name) })
 			inPredicate := strings.Contains(strings.ToLower(key.Where), strings.ToLower(f.Name))
 			return (indexed || inPredicate) && !table.IsKey(f.Name)
 		}
-		missing := func(c schema.UniqueColumn) bool { return !hasColumn(row, c.Name) }
+		missing := func(c schema.UniqueColumn) bool { return !hasColumn(row, cmp.Or(c.Name, c.Folds)) }
 		if slices.ContainsFunc(row, affects) && slices.ContainsFunc(key.Columns, missing) {
 			return true
 		}
