@@ -13,9 +13,9 @@ import (
 // must have been decided before 7 was appended. The checks collect such constraints
 // in an order graph, where a cycle is an anomaly.
 //
-// There are three kinds of read. A plain read is an ordinary SELECT. A locked read
+// There are four kinds of read. A plain read is an ordinary SELECT. A locked read
 // is a SELECT FOR UPDATE. A kept read is a locked read whose row stays locked until
-// the reader's global transaction ends.
+// the reader's global transaction ends. A checked read is an ordinary SELECT under preset 2.
 
 // Check returns every anomaly in h. It assumes that global transactions lock the rows they change until they end, and
 // checks these properties:
@@ -24,7 +24,8 @@ import (
 //   - After a transaction has changed a row, no other transaction changes it until the first is decided.
 //   - An account may have several pending credits, or several pending debits, but not both at once.
 //   - A plain read returns committed data, and possibly the changes of one open transaction.
-//   - A locked read returns only data that was committed before the read returned.
+//   - A locked or checked read returns only data that was committed before the read returned.
+//   - A query of several lists returns all of a transaction's appends to them, or none.
 //   - Transactions whose reads are all of kind [KeptRead] are strictly serializable.
 func Check(h History) []Anomaly {
 	c := &checker{history: h, writers: map[int64]stepRef{}}
@@ -180,8 +181,31 @@ func (c *checker) checkBalances() {
 func (c *checker) checkReads() {
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
-			if s.Kind >= PlainRead && s.End != 0 { // the three kinds of read come last among the kinds
+			if s.Kind >= PlainRead && s.End != 0 { // the reads come last among the kinds
 				c.checkRead(stepRef{i, j}, s)
+			}
+			if s.SameQuery {
+				c.checkFracture(i, t.Steps[j-1], s)
+				c.checkFracture(i, s, t.Steps[j-1])
+			}
+		}
+	}
+}
+
+// checkFracture checks two reads of one query by the transaction reader. No other transaction's appends may be present
+// in one, and missing from the other.
+func (c *checker) checkFracture(reader int, one, other Step) {
+	for _, seen := range one.Read {
+		w, known := c.writers[seen]
+		if !known || w.transaction == reader || !c.committed[w.transaction] {
+			continue
+		}
+		writer := c.transaction(w.transaction)
+		for _, s := range writer.Steps {
+			if s.Kind == Append && s.Row == other.Row && !slices.Contains(other.Read, s.Number) {
+				c.report(FracturedRead, "one query of transaction %d read %d of transaction %d in %s, but not its %d in %s",
+					c.transaction(reader).ID, seen, writer.ID, one.Row, s.Number, other.Row)
+				return
 			}
 		}
 	}

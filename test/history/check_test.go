@@ -59,6 +59,12 @@ func parse(t *testing.T, text string) History {
 		case "rollback":
 			tx.Outcome = RolledBack
 			tx.End = now
+		case "and": // another row of the previous line's query
+			step := tx.Steps[len(tx.Steps)-1]
+			step.Row = words[2]
+			step.Read = numbers(t, words[3:])
+			step.SameQuery = true
+			tx.Steps = append(tx.Steps, step)
 		default:
 			step := Step{Row: words[2], Begin: now - 1, End: now}
 			for step.Kind.String() != words[1] {

@@ -43,10 +43,11 @@ type database struct{ Name, Driver, DSN string }
 
 // session holds a client's connections to the coordinator and to the databases.
 type session struct {
-	client    *client.Client
-	databases []database
-	handles   []*sql.DB
-	isolation datasource.Isolation
+	client      *client.Client
+	databases   []database
+	handles     []*sql.DB
+	isolation   datasource.Isolation
+	checksReads bool
 }
 
 // run executes a plan, and returns the client's observations.
@@ -54,7 +55,7 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	t = Transaction{ID: p.ID, Begin: now()}
 	defer func() { t.End = now() }()
 	if p.Local {
-		err = s.part(datasource.WithGlobalLocks(ctx), p.Parts[0], &t)
+		err = s.part(datasource.WithGlobalLocks(datasource.AllowLocal(ctx)), p.Parts[0], &t)
 		t.Outcome = outcomeOfLocal(err)
 		return t, err
 	}
@@ -72,8 +73,10 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 		// After its timeout, a transaction holds no locks and cannot commit, so a later read counts only as a plain
 		// read. The margin is needed because the coordinator counts whole milliseconds.
 		for i, step := range t.Steps {
-			if s.isolation == datasource.LockReads && step.Kind == KeptRead && step.End-t.Begin > int64(options.Timeout-2*time.Millisecond) {
+			protected := s.isolation == datasource.LockReads && step.Kind == KeptRead || s.checksReads && step.Kind > PlainRead
+			if protected && step.End-t.Begin > int64(options.Timeout-2*time.Millisecond) {
 				t.Steps[i].Kind = PlainRead
+				t.Steps[i].SameQuery = false
 			}
 		}
 	}()
@@ -140,6 +143,7 @@ func outcomeOfLocal(err error) Outcome {
 // querier is a database, or a local transaction.
 type querier interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
@@ -149,6 +153,7 @@ func (s *session) part(ctx context.Context, p part, t *Transaction) error {
 	first := len(t.Steps)
 	w := work{database: s.databases[p.Database], querier: s.handles[p.Database], began: now()}
 	w.locksReads = s.isolation == datasource.LockReads && xid.FromContext(ctx) != ""
+	w.checksReads = s.checksReads && xid.FromContext(ctx) != ""
 	err := func() error {
 		if p.Explicit || !w.locksReads && (p.Actions[0].Kind == rewrites || p.Actions[0].Kind == keeps) {
 			local, err := s.handles[p.Database].BeginTx(ctx, nil)
@@ -186,6 +191,8 @@ type work struct {
 	began    int64
 	// locksReads is true if every read keeps its row locked, even without FOR UPDATE or a change.
 	locksReads bool
+	// checksReads is true if preset 2 protects plain reads.
+	checksReads bool
 }
 
 func (w work) act(ctx context.Context, a action, t *Transaction) error {
@@ -206,6 +213,9 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 		}
 		return w.change(ctx, "INSERT INTO payment (number, account, amount) VALUES (?, ?, ?)", a.Number, a.Row, a.Amount)
 	case reads:
+		if w.checksReads {
+			return w.readPair(ctx, a.Row, t)
+		}
 		if w.locksReads {
 			break
 		}
@@ -274,6 +284,35 @@ func (w work) read(ctx context.Context, row int, suffix string) (text string, it
 	}
 	items, err = itemsOf(text)
 	return text, items, err
+}
+
+// readPair reads the list first and the next one in a single query.
+func (w work) readPair(ctx context.Context, first int, t *Transaction) error {
+	rows, err := w.querier.QueryContext(ctx, w.bind("SELECT id, items FROM list WHERE id IN (?, ?)"), first, first+1)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	var items [2][]int64
+	for rows.Next() {
+		var id int
+		var text string
+		if err := rows.Scan(&id, &text); err != nil {
+			return err
+		}
+		items[id-first], err = itemsOf(text)
+		if err != nil {
+			return err
+		}
+	}
+	if err := rows.Err(); err != nil {
+		return err
+	}
+	end := now()
+	for i, read := range items {
+		t.Steps = append(t.Steps, Step{Kind: CheckedRead, Row: w.database.list(first + i), Read: read, SameQuery: i > 0, Begin: w.began, End: end})
+	}
+	return nil
 }
 
 func itemsOf(text string) (items []int64, err error) {

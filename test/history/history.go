@@ -41,6 +41,8 @@ type Step struct {
 	Number int64 `json:",omitempty"`
 	// Read is the content of the list that was read.
 	Read []int64 `json:",omitempty"`
+	// SameQuery is true if one query has returned this read and that of the previous step.
+	SameQuery bool `json:",omitempty"`
 	// Begin and End are taken just before and after the step. For a write, End is taken after its local transaction has
 	// committed. For a plain read, Begin is taken before its local transaction began, because the read may use a
 	// snapshot from that time. End is 0 if the end of the step was not observed.
@@ -63,9 +65,12 @@ const (
 	// transaction has ended. That is the case under datasource.LockReads, or if the same local transaction also changed
 	// the row.
 	KeptRead
+	// CheckedRead is an ordinary SELECT under preset 2. It returns only committed data, and all of a transaction's
+	// changes to its rows or none.
+	CheckedRead
 )
 
-var kindNames = [...]string{"append", "pay", "read", "locked", "kept"}
+var kindNames = [...]string{"append", "pay", "read", "locked", "kept", "checked"}
 
 func (k Kind) String() string {
 	if int(k) >= len(kindNames) {
@@ -99,6 +104,7 @@ const (
 	// A single read returned a result that it must not return.
 	AbortedRead      = "aborted read (G1a)"
 	IntermediateRead = "intermediate read (G1b)"
+	FracturedRead    = "fractured read"
 	ForgottenAppend  = "own append not read"
 	ImpossibleRead   = "impossible read"
 

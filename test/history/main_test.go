@@ -86,6 +86,17 @@ func TestHistory(t *testing.T) {
 	require.Empty(t, r.end())
 }
 
+func TestHistoryUnderPreset2(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	r := newRun(t, *seed, 250, database{"MariaDB", "mysql", testenv.MariaDB(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
+	r.preset = 2
+	r.coordinators = []string{servertest.Start(t)}
+	r.start(1, 6)
+	r.work()
+	require.Empty(t, r.end())
+}
+
 // quickFlags makes coordinators retry their phase-two requests sooner than by default.
 var quickFlags = []string{"--disk-reserve-mib", "0", "--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", "2s"}
 
@@ -126,6 +137,9 @@ func testLong(t *testing.T) {
 			kind := kinds[int(round)%len(kinds)]
 			t.Log("coordinators: ", kind.name)
 			r.upgradeFrom(older[round%2], func() { r.coordinate(kind.start(t)...) })
+			if round%2 == 0 { // the coordinator of a release may not detect fractured reads
+				r.preset = 2
+			}
 			r.start(3, 4)
 			for name, server := range map[string]*testenv.Server{"MariaDB": maria, "PostgreSQL": postgres} {
 				r.strikes["kill "+name] = func() {

@@ -85,6 +85,8 @@ type planner struct {
 	databases int
 	// rising is true if the client makes credits where other clients make debits.
 	rising bool
+	// pairs is true if the client often changes two adjacent lists in separate branches, or reads them in one query.
+	pairs bool
 	// next is the id of the next transaction.
 	next int64
 }
@@ -121,6 +123,17 @@ func (p *planner) plan(committed int) plan {
 		made.Ending = waits
 	case n < 13:
 		made.Ending = forgets
+	}
+	if p.pairs && p.random.IntN(2) == 0 {
+		database, first := p.random.IntN(p.databases), row()
+		made.Parts = []part{{Database: database, Explicit: p.random.IntN(2) == 0, Actions: []action{{Kind: reads, Row: first}}}}
+		if p.random.IntN(2) == 0 {
+			made.Parts = []part{
+				{Database: database, Actions: []action{{Kind: appends, Row: first, Number: number + 1}}},
+				{Database: database, Actions: []action{{Kind: appends, Row: first + 1, Number: number + 2}}},
+			}
+		}
+		return made
 	}
 	for range 1 + p.random.IntN(3) {
 		made.Parts = append(made.Parts, anyPart())

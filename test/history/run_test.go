@@ -54,6 +54,8 @@ type run struct {
 	// older is the release that the application's last process runs. Each coordinator also runs it until it is first
 	// killed.
 	older programs
+	// preset is the preset of the processes that run the current code without LockReads.
+	preset int
 }
 
 // process represents one process of the application, across its restarts.
@@ -181,6 +183,9 @@ func (r *run) start(processes, clients int) {
 		p.service.Rising = i == 0
 		if i == processes-1 {
 			p.program = r.older.service
+		}
+		if i%2 == 0 && p.program == "" {
+			p.service.Preset = r.preset
 		}
 		p.Address = testenv.FreeAddress(r.t)
 		p.service.Listen = p.Address

@@ -74,6 +74,10 @@ func handWritten(s *server) (all []*scenario) {
 		add(saving(preset, saveAtOnce, s.kind("update").program(byKey)), defaultLevel, autocommit)
 	}
 
+	for _, sc := range fracturedReads(2) {
+		add(sc, defaultLevel, autocommit)
+	}
+
 	// The holder commits, but not the value that the other transaction has seen.
 	reinsert := statements("delete and insert again", "DELETE FROM product WHERE id = :id", "INSERT INTO product VALUES (:id, :code, 7, 1)")
 	release := statements("claim and release", "INSERT INTO product VALUES (:id, :code, 7, 1)", "DELETE FROM product WHERE id = :id")
