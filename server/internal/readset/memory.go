@@ -9,12 +9,13 @@
 // is no longer 100. A relative change such as "SET n = n + 10" is not an overwrite,
 // and is allowed.
 //
-// The memory is bounded and never stored. If a transaction's reads may have been lost, all its overwrites are refused.
+// The memory is bounded and never stored. If a transaction's reads may have been lost, its overwrites are refused.
 // The package does no locking or I/O; server/coordinator/reads.go has the mutex and accesses the store. Start with
 // [Memory.Remember] and [Memory.CheckWrites]. DESIGN.md gives the reasons for the rules.
 package readset
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -61,7 +62,7 @@ type Caller struct {
 
 // transaction holds the reads of one open transaction.
 type transaction struct {
-	// incomplete means that some of the transaction's reads may be lost. Further reads are then not recorded.
+	// incomplete means that the transaction's rows were evicted. Only its tables are recorded from then on.
 	incomplete bool
 	bytes      int
 	tables     map[string]bool
@@ -128,6 +129,9 @@ func New(now int64, maxBytes int) *Memory {
 // granted it these rows, or 0.
 func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	if m.incomplete(c.Transaction) {
+		for _, table := range read.Tables {
+			m.noteTableOnly(c.Transaction, table.Table)
+		}
 		return
 	}
 	if read.Locked {
@@ -196,6 +200,14 @@ func (m *Memory) noteTable(t *transaction, name string) {
 	}
 }
 
+// noteTableOnly records a read by an incomplete transaction.
+func (m *Memory) noteTableOnly(number int64, name string) {
+	if t := m.transactions[number]; t != nil {
+		m.noteTable(t, name)
+		m.evict(t)
+	}
+}
+
 // observe records the values that were read from the named columns. If values is empty, it marks the columns as locked
 // instead. It returns the estimated number of bytes added.
 func (r *row) observe(names []string, values []uint64) (added int) {
@@ -245,7 +257,7 @@ func findByAlias[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key
 // lock key needs CheckWrites.
 func (m *Memory) MayHaveRead(transaction int64, lockKey string) (found bool) {
 	t := m.transactions[transaction]
-	if t == nil || t.incomplete {
+	if t == nil {
 		return m.incomplete(transaction)
 	}
 	_ = storage.EachRow(lockKey, func(table, _ string) error { // The store has already validated the key.
@@ -276,23 +288,46 @@ func (m *Memory) grow(t *transaction, bytes int) {
 	m.bytes += bytes
 }
 
-// evict enforces the size limit after a transaction has grown. If that transaction uses more than half of the memory,
-// its own reads are dropped, so that it cannot displace all others. If the memory is still too large, the oldest
-// transactions are dropped and the horizon is raised.
+// evict enforces the size limit after a transaction has grown. A transaction loses its rows if it uses more than half of
+// the memory, or if the memory is full and it is among the largest. Only if that is not enough are the oldest
+// transactions forgotten altogether, which raises the horizon.
 func (m *Memory) evict(grown *transaction) {
 	if grown.bytes > m.maxBytes/2 {
-		m.bytes -= grown.bytes
-		*grown = transaction{incomplete: true}
-		m.grow(grown, transactionBytes)
+		m.dropRows(grown)
 	}
 	if m.bytes <= m.maxBytes {
 		return
 	}
-	for _, oldest := range slices.Sorted(maps.Keys(m.transactions)) {
-		m.End(oldest)
-		m.horizon = max(m.horizon, oldest)
-		if m.bytes <= m.maxBytes/8*7 { // Free some extra room, so that the sort is rarely needed.
+	target := m.maxBytes / 8 * 7 // Free some extra room, so that the sort is rarely needed.
+	oldestFirst := slices.Sorted(maps.Keys(m.transactions))
+	largestFirst := slices.SortedStableFunc(slices.Values(oldestFirst), func(a, b int64) int {
+		return cmp.Compare(m.transactions[b].bytes, m.transactions[a].bytes)
+	})
+	for _, largest := range largestFirst {
+		// Dropping the rows of small transactions would harm many of them, and free little.
+		if t := m.transactions[largest]; m.bytes > target && t.bytes > 2*transactionBytes {
+			m.dropRows(t)
+		}
+	}
+	for _, oldest := range oldestFirst {
+		if m.bytes <= target {
 			return
 		}
+		m.End(oldest)
+		m.horizon = max(m.horizon, oldest)
+	}
+}
+
+// dropRows makes a transaction incomplete.
+func (m *Memory) dropRows(t *transaction) {
+	if t.incomplete {
+		return
+	}
+	tables := t.tables
+	m.bytes -= t.bytes
+	*t = transaction{incomplete: true, tables: map[string]bool{}}
+	m.grow(t, transactionBytes)
+	for name := range tables {
+		m.noteTable(t, name)
 	}
 }

@@ -191,3 +191,32 @@ func TestALateReadDoesNotMakeTheOwnWriteForeign(t *testing.T) {
 	m.Remember(tx(1), read(1, 5), 3)
 	require.Nil(t, m.CheckWrites(tx(1), write(1, 6, 7, true)))
 }
+
+func TestSeveralReportsDoNotEvictASmallTransaction(t *testing.T) {
+	m := New(0, 1<<16)
+	m.Remember(tx(2), read(1, 5), 0)
+	for report := range int64(8) {
+		for row := range uint64(80) {
+			m.Remember(tx(3+report), read(row, 5), 0)
+		}
+	}
+	require.Nil(t, m.CheckWrites(tx(2), write(1, 5, 6, true)))
+	require.False(t, m.MayHaveRead(1, "t:1"), "an older transaction that has read nothing")
+}
+
+func TestALargeReaderCanOverwriteTablesThatItHasNotRead(t *testing.T) {
+	m := New(0, 1<<16)
+	for row := range uint64(1000) {
+		m.Remember(tx(1), read(row, 5), 0)
+	}
+	progress := write(1, 5, 6, true)
+	progress.Rows[0].LockKey = []byte("job:1")
+	require.False(t, m.MayHaveRead(1, "job:1"))
+	require.Nil(t, m.CheckWrites(tx(1), progress))
+
+	late := read(1, 5)
+	late.Tables[0].Table = "job"
+	m.Remember(tx(1), late, 0)
+	require.True(t, m.MayHaveRead(1, "job:1"))
+	require.Equal(t, lost, m.CheckWrites(tx(1), progress))
+}

@@ -35,12 +35,7 @@ type branchUndo struct {
 // The transaction must hold the rows' global locks, which proves that their old values are committed.
 func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.StaleWrite) {
 	if m.incomplete(c.Transaction) {
-		// The transaction's reads may have been lost, so no overwrite can be shown
-		// to be safe.
-		if i := slices.IndexFunc(writes.Rows, ext.RowWrite.Overwrites); i >= 0 {
-			return &ext.StaleWrite{Index: i}
-		}
-		return nil
+		return m.checkIncomplete(c.Transaction, writes.Rows)
 	}
 	t := m.getOrCreate(c.Transaction)
 	defer m.evict(t)
@@ -73,6 +68,19 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.
 		}
 	}
 	return firstStale
+}
+
+// checkIncomplete refuses each overwrite in a table that the transaction may have read, because the values are lost.
+func (m *Memory) checkIncomplete(transaction int64, writes []ext.RowWrite) *ext.StaleWrite {
+	for i, w := range writes {
+		if w.Reread != nil {
+			m.noteTableOnly(transaction, w.Reread.Table)
+		}
+		if w.Overwrites() && (len(w.LockKey) == 0 || m.MayHaveRead(transaction, string(w.LockKey))) {
+			return &ext.StaleWrite{Index: i}
+		}
+	}
+	return nil
 }
 
 // Revert undoes the effect of a branch's writes on the remembered values. Call it when the branch's local transaction
