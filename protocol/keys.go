@@ -53,6 +53,7 @@ const (
 	HeadOwnOnly      = "qiao-own-only"
 	HeadPeriods      = "qiao-periods"
 	HeadPreset       = "qiao-preset"
+	HeadWholeFor     = "qiao-whole-for"
 	HeadQueueFor     = "qiao-queue-for"
 	HeadRead         = "qiao-read"
 	HeadReason       = "qiao-reason"

@@ -44,12 +44,21 @@ func DiffAsJava(t *schema.Table, expected, found Image) (*Difference, error) {
 	})
 }
 
-// equalInColumn reports whether two values of column c are equal. A YEAR value may be given as a number or as a date.
+// equalInColumn reports whether two values of column c are equal, however they were fetched or recorded.
 func equalInColumn(c schema.Column, a, b any) bool {
-	if baseType(c.DatabaseType) == "year" {
-		return Equal(yearValue(a), yearValue(b))
+	return Equal(a, b) || Equal(normalized(c, a), normalized(c, b))
+}
+
+// normalized returns one form for the values that stand for the same content of column c. An undo record stores a YEAR
+// as a date, and MySQL's two protocols return different numbers for a DOUBLE(10,2).
+func normalized(c schema.Column, v any) any {
+	switch baseType(c.DatabaseType) {
+	case "year":
+		return yearValue(v)
+	case "double":
+		return roundedToScale(c, v)
 	}
-	return Equal(a, b)
+	return v
 }
 
 // equality compares an expected value of a column with the one found.

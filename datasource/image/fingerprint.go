@@ -62,10 +62,16 @@ func RowFingerprint(t *schema.Table, row Row) uint64 {
 	return KeyFingerprint(t, key)
 }
 
-// RecordedFingerprint is like Fingerprint, for a field of an undo record, which stores a YEAR as a date.
-func RecordedFingerprint(t *schema.Table, f Field) uint64 {
-	if c, _ := t.Column(f.Name); baseType(c.DatabaseType) == "year" {
-		return Fingerprint(yearValue(f.Value))
+// FieldFingerprint is like Fingerprint, but does not depend on the protocol over which the field was fetched.
+func FieldFingerprint(t *schema.Table, f Field) uint64 {
+	if _, isDouble := f.Value.(float64); !isDouble { // saves the search for the column
+		return Fingerprint(f.Value)
 	}
-	return Fingerprint(f.Value)
+	return RecordedFingerprint(t, f)
+}
+
+// RecordedFingerprint is like FieldFingerprint, and also accepts a field of an undo record.
+func RecordedFingerprint(t *schema.Table, f Field) uint64 {
+	c, _ := t.Column(f.Name)
+	return Fingerprint(normalized(c, f.Value))
 }

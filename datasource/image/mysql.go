@@ -300,6 +300,23 @@ func yearValue(v any) any {
 	return v
 }
 
+// roundedToScale returns the value that the text protocol sends for a column such as DOUBLE(10,2). The binary protocol
+// sends the stored number, which is 1.1400000000000001 for 1.14. Images keep either form, as they do in every release.
+func roundedToScale(c schema.Column, v any) any {
+	number, isDouble := v.(float64)
+	_, rest, _ := strings.Cut(c.DatabaseType, ",")
+	if !isDouble || !c.Rounded {
+		return v
+	}
+	digits, _, _ := strings.Cut(rest, ")")
+	scale, err := strconv.Atoi(digits)
+	if err != nil {
+		return v
+	}
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'f', scale, 64), 64) // FormatFloat's text is valid.
+	return rounded
+}
+
 // floatDigits is the number of significant digits that MySQL's text protocol sends for a FLOAT.
 const floatDigits = 6
 

@@ -371,6 +371,10 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.
 	}
 	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
 	t.Hazards = append(t.Hazards, rightsHazards...)
+	if errors.Is(err, errDeleteUntested) { // A query needs the definition, but not that privilege.
+		t.DeleteUntested = true
+		return t, nil
+	}
 	return t, err
 }
 

@@ -168,6 +168,7 @@ func readMySQLColumns(ctx context.Context, conn noLimitQueryer, n tableName) ([]
 			Name:            columnName,
 			JDBCType:        mysqlJDBCType(dataType, columnType),
 			DatabaseType:    columnType,
+			Rounded:         strings.HasPrefix(columnType, "double("),
 			Nullable:        strings.EqualFold(r.text(3), "YES"),
 			AutoIncrement:   strings.Contains(extra, "auto_increment"),
 			Generated:       isMySQLGenerated(extra),

@@ -125,6 +125,8 @@ type Table struct {
 	Rising []string
 	// Hazards lists the reasons why some changes of the table cannot be undone.
 	Hazards []Hazard
+	// DeleteUntested is true if a read-only session has read the table, so that Hazards may lack a missing DELETE privilege.
+	DeleteUntested bool
 }
 
 // FullName returns the name that identifies the table in lock keys and row images. As in Java, it is "schema.table", or
@@ -287,6 +289,8 @@ type Column struct {
 	// Cast is the PostgreSQL type as it is written in CAST(… AS type). It is empty in the other dialects.
 	Cast     string
 	Nullable bool
+	// Rounded is set for MySQL's DOUBLE(M,D), which rounds its values to D decimals. SQLite accepts that type, and does not.
+	Rounded bool
 	// OperatorSchema is the schema of the type's equality operator. It is set only if the operator is not on
 	// PostgreSQL's search_path.
 	OperatorSchema string

@@ -109,6 +109,7 @@ var examples = []example{
 	golden(zero, CheckRead{}, "qiao-read=1"),
 	golden(zero, CheckWrites{}, "qiao-writes=1"),
 	golden(ParseReadChecked, ReadChecked{Remembered: true}, "qiao-remembered=1"),
+	golden(ParseReadChecked, ReadChecked{WholeForMicros: 1500}, "qiao-whole-for=1500"),
 	golden(ParseReadChecked, ReadChecked{QueueFor: []uint64{7, math.MaxUint64}}, "qiao-queue-for=7,18446744073709551615"),
 	golden(ParseRegistered, Registered{true}, "qiao-has-reads=1"),
 	golden(ParseStaleWrite, StaleWrite{2, "n", "SELECT n FROM t"}, "qiao-stale-row=2&qiao-stale-column=n&qiao-stale-query=SELECT n FROM t"),

@@ -38,6 +38,9 @@ type CheckRead struct {
 	Query string `json:"query"`
 	// The rows that the query has read.
 	Tables []TableRead `json:"tables,omitempty"`
+	// All tables of the query, as in a lock key, including those in which it has found no row. A query of a single row
+	// by its key omits them, because it cannot show half of a transaction.
+	From []string `json:"from,omitempty"`
 	// The number of microseconds since the query began, or since the snapshot that it read from was taken.
 	AgeMicros int64 `json:"ageMicros,omitempty"`
 	// The caller is able to reserve rows and to run the query again.
@@ -82,6 +85,10 @@ type ReadChecked struct {
 	// The comma-separated fingerprints of rows that callers of this query usually overwrite afterwards. The caller
 	// should reserve these rows, and run the query again.
 	QueueFor []uint64 `head:"qiao-queue-for"`
+	// The number of microseconds since the last commit of a transaction that changed one of the rows in one branch, and
+	// a table of `from` in another. An older query may show half of that transaction, and should run again. The key is
+	// absent without `from`, and up to release 0.6.0.
+	WholeForMicros int64 `head:"qiao-whole-for"`
 }
 
 // Head encodes e.
@@ -90,12 +97,19 @@ func (e ReadChecked) Head() Head {
 	for i, row := range e.QueueFor {
 		rows[i] = strconv.FormatUint(row, 10)
 	}
-	return putNonEmpty(nil, protocol.HeadRemembered, flagText(e.Remembered), protocol.HeadQueueFor, strings.Join(rows, ","))
+	h := putNonEmpty(nil, protocol.HeadRemembered, flagText(e.Remembered), protocol.HeadQueueFor, strings.Join(rows, ","))
+	if e.WholeForMicros <= 0 {
+		return h
+	}
+	return putNonEmpty(h, protocol.HeadWholeFor, strconv.FormatInt(e.WholeForMicros, 10))
 }
 
 // ParseReadChecked decodes h.
 func ParseReadChecked(h Head) ReadChecked {
 	e := ReadChecked{Remembered: h[protocol.HeadRemembered] != ""}
+	if micros, err := strconv.ParseInt(h[protocol.HeadWholeFor], 10, 64); err == nil && micros > 0 {
+		e.WholeForMicros = micros
+	}
 	for text := range strings.FieldsFuncSeq(h[protocol.HeadQueueFor], func(c rune) bool { return c == ',' }) {
 		if row, err := strconv.ParseUint(text, 10, 64); err == nil {
 			e.QueueFor = append(e.QueueFor, row)

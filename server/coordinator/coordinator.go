@@ -172,6 +172,7 @@ type Coordinator struct {
 	resourceWaits resourceWaits // the transactions whose phase two waits for a resource
 	locks         lockWaits     // the queue of requests that wait for row locks
 	dirty         dirtyRows     // the rows whose uncommitted values were recently discarded
+	splits        splitCommits  // the recent commits of which a query may have seen only a part
 	parked        parked
 	timeouts      timeoutTracker
 	stats         counters
@@ -227,6 +228,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.queues.init(cfg)
 	c.due.init()
 	c.dirty.init(c.cfg.Clock())
+	c.splits.init(c.cfg.Clock())
 	c.reads.Memory = readset.New(c.ids.counter.Load(), cfg.ReadMemory)
 	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)

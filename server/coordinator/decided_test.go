@@ -65,14 +65,14 @@ func TestForgottenDirtyValuesShortenTheProof(t *testing.T) {
 	var dirty dirtyRows
 	dirty.init(now)
 	rollingBack := storage.State{Revision: 1, Global: storage.Global{Status: protocol.StatusRollbacking}}
-	for i := range 3 * dirtyPerGeneration {
+	for i := range 3 * releasesPerGeneration {
 		now = now.Add(time.Millisecond)
 		was := rollingBack
 		was.Branches = []storage.Branch{{LockKey: fmt.Sprint("t:", i), Locked: true}}
 		dirty.noteRelease(&was, &rollingBack, clock)
 	}
-	require.LessOrEqual(t, len(dirty.young)+len(dirty.old), 2*dirtyPerGeneration)
-	for _, i := range []int{0, dirtyPerGeneration - 1, dirtyPerGeneration, 3*dirtyPerGeneration - 2} {
+	require.LessOrEqual(t, len(dirty.young)+len(dirty.old), 2*releasesPerGeneration)
+	for _, i := range []int{0, releasesPerGeneration - 1, releasesPerGeneration, 3*releasesPerGeneration - 2} {
 		rolledBack := time.Unix(0, 0).Add(time.Duration(i+1) * time.Millisecond)
 		require.LessOrEqual(t, dirty.cleanFor([]storage.RowKey{storage.NewRowKey("db", "t", fmt.Sprint(i))}, nil, clock), now.Sub(rolledBack))
 	}

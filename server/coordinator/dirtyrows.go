@@ -4,7 +4,6 @@ import (
 	"hash/maphash"
 	"iter"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -13,9 +12,6 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// dirtyPerGeneration is the number of rows in one generation of dirtyRows. It limits the memory to a few megabytes.
-const dirtyPerGeneration = 1 << 15
-
 // dirtyRows records when each row was last released after it had a dirty value. A value is dirty if it was visible in
 // the database but never became the committed value: its transaction rolled back, or overwrote it in a later branch. A
 // statement may have read a dirty value just before the release. So finding the row unlocked does not prove that the
@@ -23,13 +19,7 @@ const dirtyPerGeneration = 1 << 15
 //
 // Rows are identified by a hash of table and primary key. The hash omits the resource id, because a database can have
 // several ids. A collision only makes a client read its row again.
-type dirtyRows struct {
-	mu sync.Mutex
-	// young and old are two generations of release times. When young is full, it replaces old.
-	young, old map[uint64]time.Time
-	// horizon is the time since which the record is complete. youngSince is when the young generation began.
-	horizon, youngSince time.Time
-}
+type dirtyRows struct{ releaseTimes }
 
 var dirtySeed = maphash.MakeSeed()
 
@@ -43,10 +33,9 @@ func rowHash(table, pk string) uint64 {
 	return maphash.Comparable(dirtySeed, [2]string{table, pk}) &^ sharedBit
 }
 
-func (d *dirtyRows) init(now time.Time) {
-	d.young = map[uint64]time.Time{}
-	d.horizon = now
-	d.youngSince = now
+// commits reports whether a transition that releases locks is the decision to commit.
+func commits(before, next *storage.State) bool {
+	return txn.Status(before) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
 }
 
 // noteRelease records the dirty rows that the transition from the state before to
@@ -56,31 +45,14 @@ func (d *dirtyRows) noteRelease(before, next *storage.State, clock func() time.T
 	var rows []uint64
 	// A commit makes only intermediate values dirty. A rollback makes every changed
 	// row dirty, as each branch releases it.
-	commits := txn.Status(before) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
-	if commits {
+	if commits(before, next) {
 		rows = rewrittenRows(before)
 	} else {
 		for b := range releasedBranches(before, next) {
 			rows = appendChangedRows(rows, b)
 		}
 	}
-	if len(rows) == 0 {
-		return
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	now := clock()
-	for _, row := range rows {
-		if len(d.young) == dirtyPerGeneration {
-			// The records in old are dropped, so the record is now complete only
-			// since young began.
-			d.old = d.young
-			d.horizon = d.youngSince
-			d.young = map[uint64]time.Time{}
-			d.youngSince = now
-		}
-		d.young[row] = now
-	}
+	d.note(rows, clock)
 }
 
 // appendChangedRows appends the hashes of the rows that b has changed.
@@ -142,16 +114,20 @@ func rewrittenRows(s *storage.State) (rewritten []uint64) {
 // later. The result is always positive, and is sent as ext.Decided.CleanFor. Dirty debits are ignored for the rows in
 // counters.
 func (d *dirtyRows) cleanFor(rows []storage.RowKey, counters map[storage.RowKey]bool, clock func() time.Time) time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	last := d.horizon
+	return d.since(hashesOfRead(rows, counters), clock)
+}
+
+// hashesOfRead returns the hashes of the changes that matter to a reader of the rows. These include debits, except for
+// the rows in counters.
+func hashesOfRead(rows []storage.RowKey, counters map[storage.RowKey]bool) []uint64 {
+	hashes := make([]uint64, 0, 2*len(rows))
 	for _, row := range rows {
 		_, table, pk := row.Split()
 		hash := rowHash(table, pk)
-		last = slices.MaxFunc([]time.Time{last, d.young[hash], d.old[hash]}, time.Time.Compare)
+		hashes = append(hashes, hash)
 		if !counters[row] {
-			last = slices.MaxFunc([]time.Time{last, d.young[hash|sharedBit], d.old[hash|sharedBit]}, time.Time.Compare)
+			hashes = append(hashes, hash|sharedBit)
 		}
 	}
-	return max(clock().Sub(last), 1)
+	return hashes
 }

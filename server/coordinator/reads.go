@@ -51,6 +51,9 @@ const assumedTransit = 250 * time.Millisecond
 // maxReadColumns limits the columns in a request. It is more than any supported database allows in a table.
 const maxReadColumns = 4096
 
+// maxReadTables limits the tables of one query.
+const maxReadTables = 1024
+
 // The sizes of one generation of readMemory.conflicts and readMemory.turns.
 const (
 	conflictsPerGeneration = 4096
@@ -153,13 +156,21 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	if err != nil {
 		return c.failedQuery(err)
 	}
-	clean := held == nil && (decided.CleanFor-assumedTransit).Microseconds() > read.AgeMicros
+	provenFor := decided.CleanFor
+	var wholeFor time.Duration
+	if held == nil && len(read.From) > 0 {
+		rows, _ := q.rowKeys() // check has parsed the same keys.
+		wholeFor = c.splits.wholeFor(hashesOfRead(rows, q.Shared), read.From, c.cfg.Clock)
+		provenFor = min(provenFor, wholeFor)
+	}
+	clean := held == nil && (provenFor-assumedTransit).Microseconds() > read.AgeMicros
 	// The values are also accepted if an earlier reply has proved them committed, or
 	// if the query has locked its rows.
 	checked, err := c.noteRead(ctx, m, read, clean || read.Proven || read.Locked)
 	if err != nil {
 		return c.failedQuery(err)
 	}
+	checked.WholeForMicros = wholeFor.Microseconds()
 	result, head := q.result(ctx, decided, held)
 	if !read.Optional {
 		// The caller of an optional read continues after a conflict, so only other
@@ -176,6 +187,9 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 	}
 	if read.Query == "" {
 		return read, errors.New("it has no query")
+	}
+	if len(read.From) > maxReadTables {
+		return read, fmt.Errorf("it has more than %d tables", maxReadTables)
 	}
 	read.Query = strings.Clone(protocol.Truncate(read.Query, ext.MaxQueryText))
 	for _, table := range read.Tables {

@@ -150,6 +150,9 @@ func (l *lane) submit() error {
 		// the checks for dirty reads and lost updates never find a row unlocked but
 		// unrecorded.
 		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
+		if commits(r.state, r.folded.next) {
+			c.splits.noteCommit(r.state, c.cfg.Clock)
+		}
 		for b := range releasedBranches(r.state, r.folded.next) {
 			c.noteWriter(l.xid, b.LockKey)
 		}

@@ -101,6 +101,8 @@ func TestContract(t *testing.T) {
 
 // formerFaults lists combinations of more than two values in which a guarantee has been broken.
 var formerFaults = []pattern{
+	{"callee": {inGo}, "style": {readOnlyTx}, "database": {mariaDB, mySQL}},
+	{"callee": {inGo}, "coordinator": {singleLog, clusterLog}, "database": {mariaDB, mySQL, postgreSQL}},
 	{"callee": {inGo}, "transport": {overDubbo}, "event": {rejectedCall}, "caller": {inGo}},
 	{"caller": {inGo}, "transport": {overDubbo}, "event": {deadReplica}},
 	{"caller": {inGo}, "transport": {overTriple}, "event": {deadReplica}},

@@ -73,15 +73,6 @@
   fails: [dirty-read-of-debit]
   failure: returned 70
 
-- case: on the embedded log, a query of several rows, which can show half of a committed transaction
-  reason: A query that has waited for a commit returns the rows that it fetched before the wait.
-  where:
-    - {callee: [Go], coordinator: *embedded, database: [MariaDB, MySQL, PostgreSQL]}
-    - {callee: [Go], coordinator: *embedded, style: [autocommit, read-only, counter, pool]}
-  fails: [half-a-transfer]
-  sometimes: [shop-audits]
-  failure: the query returned
-
 - case: on the embedded log, a correct save after a restart of the coordinator, which is refused
   reason: The reads are only in the leader's memory. Without them it refuses every overwrite, even after a planned restart.
   where: [{callee: [Go], coordinator: *embedded, event: [rolling-restart]}, {callee: [Go], coordinator: *embedded, event: [kill]}]
@@ -140,12 +131,6 @@
   fails: [full-pool]
   sometimes: [busy-row]
   failure: (?s)^refused.*global lock conflict
-
-- case: a read-only local transaction on MySQL or MariaDB that is the first to use its table or view
-  reason: Loading a definition runs EXPLAIN DELETE, which fails there. The query then runs unprotected.
-  where: [{callee: [Go], style: [read-only], database: [MariaDB, MySQL]}]
-  fails: [dirty-read-of-new-table, dirty-read-of-view]
-  failure: returned 70
 
 - case: views on SQLite
   reason: Qiao identifies the rows of updatable views only, and SQLite has none.

@@ -67,11 +67,7 @@ func (b *bank) useFallback(t *testing.T, mode fallbackMode, cfg datasource.Confi
 	w := b.useCoordinator(t, untracked{numberedRM(t, b.nodes[0], 2), mode.shares}, cfg)
 	ctx, end := b.begin(t)
 	defer end()
-	// MySQL and MariaDB cannot load a table's definition in a read-only transaction.
-	run(ctx, t, b.db, "SELECT 1 FROM pg_fees, account, owner, wallet")
-	if b.driver == "mysql" {
-		run(ctx, t, b.db, "SELECT id FROM owned")
-	}
+	run(ctx, t, b.db, "SELECT 1 FROM pg_fees")
 	require.Len(t, w.take(), 1)
 	return w
 }

@@ -112,7 +112,7 @@ func (t *Tx) begin(ctx context.Context) error {
 		return err
 	}
 	t.conn.tx = t
-	t.conn.session.EnterTx(&t.state, t.options.Isolation)
+	t.conn.session.EnterTx(&t.state, t.options.Isolation, t.driverOptions().ReadOnly)
 	return nil
 }
 

@@ -69,12 +69,14 @@ type Query struct {
 	restarted bool
 	// failedWait is the error of a count's wait after a restart. The next run's count is accepted without another wait.
 	failedWait error
-	// dirtyRuns counts the runs that may have seen rolled-back values.
+	// dirtyRuns counts the runs that may have seen rolled-back values, or half of a transaction.
 	dirtyRuns int
 	// unmatched counts the rows that the last run named by key and did not return, but that a later search found.
 	unmatched int
 	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
 	release func()
+	// lastReserved holds the rows of the latest attempt at such a reservation.
+	lastReserved lockkey.Set
 	// free holds the rows that an Untracked query has locked or waited for, and freeSince is the time at which it did.
 	free      lockkey.Set
 	freeSince time.Time
@@ -157,6 +159,7 @@ func (q *Query) countsRange() bool {
 // are known to be committed, and the coordinator has recorded the read. Otherwise it returns an error that asks for
 // another attempt or fails the query.
 func (q *Query) prove(ctx context.Context, r *queryRun) error {
+	r.request.From = q.fromTables()
 	// Tell the coordinator whether the rows are already reserved, whether the query
 	// goes on after a failed wait, and whether it could reserve its rows and run
 	// again.
@@ -201,6 +204,9 @@ func (q *Query) prove(ctx context.Context, r *queryRun) error {
 	if !r.clean && !q.snapshotIsClean(ctx, r) {
 		return q.afterDirtyRun(ctx, r)
 	}
+	if r.fractured && !q.acceptsFractured(ctx, r) {
+		return q.afterDirtyRun(ctx, r)
+	}
 
 	// The values are committed. Record the read in the transaction, and at the coordinator unless it has already done
 	// so.
@@ -232,6 +238,7 @@ func (q *Query) ask(ctx context.Context, r *queryRun) error {
 	r.checked = checked
 	r.cursor = cmp.Or(r.cursor, decided.Cursor)
 	r.clean = !held && decided.CleanFor > time.Since(r.began)
+	r.fractured = checked.WholeForMicros != 0 && checked.WholeForMicros <= time.Since(r.began).Microseconds()
 	return nil
 }
 
@@ -324,8 +331,8 @@ func (q *Query) mayQueue() bool {
 	return !q.usesSnapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
 }
 
-// afterDirtyRun decides how to continue after a run that may have seen an uncommitted value. It always returns an
-// error, which usually asks for another attempt.
+// afterDirtyRun decides how to continue after a run that may have seen an uncommitted value, or half of a
+// transaction. It always returns an error, which usually asks for another attempt.
 func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 	q.dirtyRuns++
 	// A transaction that cannot restart would read the same snapshot again. On
@@ -339,7 +346,7 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
 	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
 		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
-			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back", r.keys)})
+			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back, or half of a transaction", r.keys)})
 	case stuckInSnapshot && !q.canUseSpare() && q.excludeUndoneInserts(ctx):
 		return q.retryError(retry.ReadAgain)
 	case q.dirtyRuns < maxDirtyRuns || !q.mayQueue():
@@ -349,7 +356,8 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 	// Too many runs were dirty, so reserve the rows before the next run.
 	return q.runAgain(func(idle bool) (err error) {
 		q.Close()
-		q.release, err = q.step.Locks.ReserveForRead(ctx, lockkey.Exclusive(r.keys.String()), idle)
+		q.lastReserved = lockkey.Exclusive(r.keys.String())
+		q.release, err = q.step.Locks.ReserveForRead(ctx, q.lastReserved, idle)
 		return err
 	})
 }

@@ -53,8 +53,10 @@ type queryRun struct {
 	// holder is the conflict with a transaction that holds one of the rows, or nil if the rows are free.
 	holder *rm.LockConflict
 	// clean is true if the rows have had only committed values since began.
-	clean   bool
-	checked ext.ReadChecked
+	clean bool
+	// fractured is true if the run may show half of a transaction that has committed since began.
+	fractured bool
+	checked   ext.ReadChecked
 }
 
 // keySearch holds a search for the rows that a query has named by key, and its result.
@@ -129,7 +131,7 @@ func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
 		values = append(values, image.RowFingerprint(t.Table, row))
 		if !r.request.Locked {
 			for _, field := range row {
-				values = append(values, image.Fingerprint(field.Value))
+				values = append(values, image.FieldFingerprint(t.Table, field))
 			}
 		}
 		changed, inserted := journal.HasChanged(values[0])

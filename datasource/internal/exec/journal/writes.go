@@ -168,7 +168,7 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 				described := ext.RowWrite{
 					Row:        r.fingerprint,
 					LockKey:    []byte(lock.String()),
-					Columns:    r.columnWrites(columns, inserted[r.fingerprint]),
+					Columns:    r.columnWrites(w.table, columns, inserted[r.fingerprint]),
 					KeysBefore: keyFingerprints(w.table, r.before),
 					KeysAfter:  keyFingerprints(w.table, r.after),
 				}
@@ -279,14 +279,14 @@ func (w write) isRelative(t plan.Target, position int) bool {
 // columnWrites returns the columns that the row's change overwrites or modifies, with the fingerprints of their old and
 // new values. The coordinator does not need the rest. ownRow is true if the global transaction has inserted the row
 // itself.
-func (r rowChange) columnWrites(columns []ext.ColumnWrite, ownRow bool) (written []ext.ColumnWrite) {
+func (r rowChange) columnWrites(table *schema.Table, columns []ext.ColumnWrite, ownRow bool) (written []ext.ColumnWrite) {
 	for _, c := range columns {
 		c.Overwrites = c.Overwrites && !ownRow
 		if f, found := r.before.Field(c.Name); found {
-			c.Before = image.Fingerprint(f.Value)
+			c.Before = image.FieldFingerprint(table, f)
 		}
 		if f, found := r.after.Field(c.Name); found {
-			c.After = image.Fingerprint(f.Value)
+			c.After = image.FieldFingerprint(table, f)
 		}
 		modified := r.before != nil && c.Before != c.After
 		if c.Overwrites || modified {

@@ -22,6 +22,9 @@ type Catalog struct{ session *Session }
 // Catalog returns the Catalog for this session.
 func (s *Session) Catalog() Catalog { return Catalog{s} }
 
+// ReadOnly tells package meta to leave out the queries that a read-only transaction rejects.
+func (q Catalog) ReadOnly() bool { return q.session.tx.readOnly }
+
 // Query runs a catalogue query. If it needs a side connection and that fails, for example because the server allows no
 // more connections, it falls back to the session's own connection; see TakeCatalogSnapshot.
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {

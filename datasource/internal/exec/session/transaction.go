@@ -16,6 +16,8 @@ type transaction struct {
 	state txstate.View
 	// requestedLevel is the isolation level that the application has requested.
 	requestedLevel sql.IsolationLevel
+	// readOnly is true if the database's transaction is read-only.
+	readOnly bool
 	// reportedLevel is the actual isolation level as PostgreSQL has reported it, or "" if it is unknown.
 	reportedLevel string
 	// readCatalog is true if a catalogue query by AT may have started the transaction's snapshot.
@@ -28,8 +30,8 @@ type transaction struct {
 }
 
 // EnterTx records that a local transaction has begun.
-func (s *Session) EnterTx(state txstate.View, isolation sql.IsolationLevel) {
-	s.tx = transaction{state: state, requestedLevel: isolation}
+func (s *Session) EnterTx(state txstate.View, isolation sql.IsolationLevel, readOnly bool) {
+	s.tx = transaction{state: state, requestedLevel: isolation, readOnly: readOnly}
 }
 
 // LeaveTx records that the local transaction has ended.

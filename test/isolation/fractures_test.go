@@ -1,0 +1,98 @@
+package isolation
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// keepWriting runs transactions of autocommit statements from four callers, until stop is called.
+func (b *bank) keepWriting(t *testing.T, statements func(n int64) string) (stop func()) {
+	var stopped atomic.Bool
+	var count atomic.Int64
+	var callers sync.WaitGroup
+	for range 4 {
+		callers.Go(func() {
+			for !stopped.Load() {
+				work := inAutocommit(statements(count.Add(1)))
+				assert.NoError(t, b.tm.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error { return work(ctx, b.db) }))
+			}
+		})
+	}
+	return func() {
+		stopped.Store(true)
+		callers.Wait()
+	}
+}
+
+// repeatQuery runs a query several times, in autocommit mode and as the first statement of a local transaction.
+func (b *bank) repeatQuery(t *testing.T, text, want string) {
+	for range 8 {
+		ctx, end := b.begin(t)
+		assert.Equal(t, want, resultOf(b.db.QueryContext(ctx, text)))
+		tx := b.snapshot(ctx, t, false)
+		assert.Equal(t, want, resultOf(tx.QueryContext(ctx, text)))
+		assert.NoError(t, tx.Rollback())
+		end()
+	}
+}
+
+func TestASumBesideTransfersIsRightAndDoesNotStarve(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		w := b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		defer b.keepWriting(t, func(n int64) string {
+			pair := [][2]int{{1, 2}, {2, 3}, {1, 3}}[n%3]
+			return fmt.Sprintf("UPDATE account SET n = n - 1 WHERE id = %d;UPDATE account SET n = n + 1 WHERE id = %d", pair[0], pair[1])
+		})()
+		b.repeatQuery(t, "SELECT sum(n) FROM account WHERE id <= 3", "600")
+		assert.Empty(t, w.take())
+	})
+}
+
+func TestAListOfTheNewestRowsDoesNotStarve(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		run(t.Context(), t, b.usual, "CREATE TABLE line (id INT PRIMARY KEY, n INT)")
+		run(t.Context(), t, b.usual, "INSERT INTO line VALUES (-1, 7), (0, 7), (1, 7)")
+		b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		defer b.keepWriting(t, func(n int64) string {
+			return fmt.Sprintf("INSERT INTO line VALUES (%d, 7);INSERT INTO line VALUES (%d, 7)", 2*n, 2*n+1)
+		})()
+		b.repeatQuery(t, "SELECT n FROM line ORDER BY id DESC LIMIT 3", "7 7 7")
+	})
+}
+
+func TestASnapshotShowsAllOfATransferOrNothing(t *testing.T) {
+	const (
+		debit  = "UPDATE account SET n = n - 30 WHERE id = 1"
+		credit = "UPDATE account SET n = n + 30 WHERE id = 2"
+		list   = "SELECT n FROM account WHERE id <= 2 ORDER BY id"
+	)
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.usePreset2(t)
+		ctx, end := b.begin(t)
+		defer end()
+		before := b.snapshot(ctx, t, true)
+		defer before.Rollback()
+		transfer := b.hold(t, debit)
+		between := b.snapshot(ctx, t, true)
+		defer between.Rollback()
+		run(xid.NewContext(t.Context(), transfer.XID()), t, b.usual, credit)
+		require.NoError(t, transfer.Commit(t.Context()))
+
+		assert.Equal(t, "100 200", resultOf(before.QueryContext(ctx, list)))
+		if got := resultOf(between.QueryContext(ctx, list)); b.driver == "mysql" {
+			assert.Equal(t, "70 230", got)
+		} else {
+			assert.Contains(t, got, "half of a transaction")
+		}
+	})
+}
