@@ -93,7 +93,12 @@ type Cache struct {
 //
 // path distinguishes the contexts in which the same name may have different meanings. It identifies the search_path on
 // PostgreSQL, and the schema version on SQLite.
-type tableName struct{ schema, table, path string }
+type tableName struct {
+	schema, table, path string
+	// readOnly marks a definition for MySQL's read-only transactions. They reject the EXPLAIN of a write, so they cannot
+	// find missing privileges or hidden triggers, and their definition must never serve a write.
+	readOnly bool
+}
 
 // entry is a cached table, or a read of a table that is in progress.
 type entry struct {
@@ -129,19 +134,19 @@ func (c *Cache) Table(ctx context.Context, conn Queryer, schemaName, table strin
 // TableIn is like Table, but for a PostgreSQL connection whose search_path differs from that of new connections. path
 // may be any string that distinguishes this search_path from others.
 func (c *Cache) TableIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupWithKey(ctx, conn, timeToLive, tableName{schemaName, table, path})
+	return c.lookupWithKey(ctx, conn, timeToLive, tableName{schema: schemaName, table: table, path: path})
 }
 
 // Lookup is like TableIn, but returns a table without a key with an empty PrimaryKey instead of ErrNoPrimaryKey.
 func (c *Cache) Lookup(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupMaxAge(ctx, conn, timeToLive, tableName{schemaName, table, path})
+	return c.lookupMaxAge(ctx, conn, timeToLive, tableName{schema: schemaName, table: table, path: path})
 }
 
 // RecentIn is like TableIn, but reads the table again if the cached definition is more than about ten seconds old.
 //
 // Deprecated: Use [Cache.TableIn].
 func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupWithKey(ctx, conn, recentMaxAge, tableName{schemaName, table, path})
+	return c.lookupWithKey(ctx, conn, recentMaxAge, tableName{schema: schemaName, table: table, path: path})
 }
 
 // lookupWithKey is like lookupMaxAge, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
@@ -162,6 +167,7 @@ func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Dur
 // was slow to read may be older (see readTimeFactor). Otherwise lookupMaxAge reads
 // the table, or waits for a read that another caller has started.
 func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
+	n.readOnly = c.dialect == schema.MySQL && isReadOnly(conn)
 	if c.catalogue.versionQuery != "" {
 		rows, err := conn.Query(ctx, c.catalogue.versionQuery)
 		if err != nil {
@@ -369,13 +375,21 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.
 	if err := c.markCounters(ctx, conn, n, t); err != nil {
 		return nil, err
 	}
-	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
-	t.Hazards = append(t.Hazards, rightsHazards...)
-	if errors.Is(err, errDeleteUntested) { // A query needs the definition, but not that privilege.
-		t.DeleteUntested = true
+	if n.readOnly {
 		return t, nil
 	}
+	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
+	t.Hazards = append(t.Hazards, rightsHazards...)
 	return t, err
+}
+
+// isReadOnly reports whether conn says that its transaction is read-only.
+func isReadOnly(conn Queryer) bool {
+	if p, ok := conn.(*prefetcher); ok {
+		conn = p.conn
+	}
+	session, ok := conn.(interface{ ReadOnly() bool })
+	return ok && session.ReadOnly()
 }
 
 // isUnusableTable reports whether err is a definite result from the catalogue (the table is missing or unusable), rather than

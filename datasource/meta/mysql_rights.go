@@ -3,12 +3,10 @@ package meta
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // mysqlRightsQuery returns the user's name, the columns that the user may not insert, the ON UPDATE columns that the
@@ -42,12 +40,7 @@ func mysqlRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards
 		hazards = append(hazards, missingRightHazard(user, "UPDATE ("+notUpdatable+")", table, afterUpdate, schema.Hazard{Update: true}))
 	}
 
-	var untested error
-	if knownReadOnly(conn) {
-		untested = errDeleteUntested
-	} else if _, err := deleteTrial.run(ctx, conn); isReadOnly(err) {
-		untested = fmt.Errorf("%w: %w", errDeleteUntested, err)
-	} else if err != nil {
+	if _, err := deleteTrial.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err
 		}
@@ -63,7 +56,7 @@ func mysqlRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards
 		h.Reason += " (" + err.Error() + ")"
 		hazards = append(hazards, h)
 	}
-	return hazards, untested
+	return hazards, nil
 }
 
 // rightsTrials returns queries that fail if the user lacks the SELECT or DELETE privilege. They are needed because the
@@ -79,7 +72,7 @@ func rightsTrials(n tableName, column string) (selectTrial, deleteTrial request)
 // name, so this works only if the result of mysqlRightsQuery has already been
 // fetched.
 func expectRights(conn *prefetcher, n tableName) {
-	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil && !knownReadOnly(conn) {
+	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil && !n.readOnly {
 		conn.expect(rightsTrials(n, firstRow(rows).text(3)))
 	}
 }
@@ -90,18 +83,4 @@ func isDenial(err error) bool {
 	const syntaxOrAccess = "42000"
 	var e *mysql.MySQLError
 	return errors.As(err, &e) && string(e.SQLState[:]) == syntaxOrAccess
-}
-
-// isReadOnly reports whether a statement has failed because its transaction or its server is read-only.
-func isReadOnly(err error) bool {
-	const readOnlyOption, readOnlyTransaction, readOnlyMode = 1290, 1792, 1836
-	number := sqlerr.MySQLNumber(err)
-	return number == readOnlyOption || number == readOnlyTransaction || number == readOnlyMode
-}
-
-// knownReadOnly reports whether conn says that its transaction is read-only. It must not get the trial of DELETE, because
-// the driver's option rejectReadOnly would close the connection.
-func knownReadOnly(conn Queryer) bool {
-	session, ok := prefetching(conn).conn.(interface{ ReadOnly() bool })
-	return ok && session.ReadOnly()
 }

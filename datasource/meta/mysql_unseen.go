@@ -147,8 +147,8 @@ const openCountersQuery = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_o
 
 // measure runs EXPLAIN once for each statement, and returns the number of tables that each has opened.
 func (oc *openCounter) measure(ctx context.Context, statements []string) []int64 {
-	if len(statements) == 0 {
-		return nil
+	if len(statements) == 0 || isReadOnly(oc.conn) {
+		return make([]int64, len(statements))
 	}
 	explain := func(statement string) request { return request{sql: "EXPLAIN " + statement + " WHERE FALSE LIMIT 1"} }
 	oc.conn.expect(request{sql: openCountersQuery})

@@ -86,17 +86,13 @@ type Probe struct {
 // Probe returns the probe for a table that this cache has returned. Call it again for each transaction, because the
 // queries may vary.
 func (c *Cache) Probe(t *schema.Table, need Need) Probe {
-	w := c.watchOf(t)
+	c.mu.Lock()
+	w := c.watches[weak.Make(t)]
+	c.mu.Unlock()
 	if w == nil {
 		return Probe{}
 	}
 	return Probe{Lock: w.lock, ImageLocks: w.imageLocks, AdmitsDDL: w.admitsDDL, Queries: w.queries(need), watch: w, need: need}
-}
-
-func (c *Cache) watchOf(t *schema.Table) *watch {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.watches[weak.Make(t)]
 }
 
 // Hold declares that a transaction still holds the probe's lock, after [Cache.Confirm] has reported the table as fresh.
@@ -165,12 +161,6 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 	return fresh, err
 }
 
-// sameDefinition compares two reads of a table, regardless of the sessions that have made them.
-func sameDefinition(a, b schema.Table) bool {
-	a.DeleteUntested = b.DeleteUntested
-	return reflect.DeepEqual(a, b)
-}
-
 // confirm reports whether t is current as of the observation o. first is the watch of t. confirm reloads the table
 // until it has a version whose indicators agree with o, or that was read after o. It then compares t with that version.
 func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o observation) (bool, error) {
@@ -182,7 +172,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 			return false, fmt.Errorf("check the schema of table %s: %w", w.name, err)
 		}
 		if agrees {
-			return current == t || sameDefinition(*current, *t), nil
+			return current == t || reflect.DeepEqual(current, t), nil
 		}
 		w.stale.Store(true)
 		current, err = c.lookupMaxAge(ctx, o.conn, timeToLive, w.name)
@@ -193,7 +183,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 	}
 
 	// current was read after the observation.
-	same := sameDefinition(*current, *t)
+	same := reflect.DeepEqual(current, t)
 	if !w.resultsVaryBySession {
 		// The table may have been read through another transaction's old snapshot, so check the indicators anyway.
 		agrees, err := w.agrees(ctx, current, o)

@@ -2,9 +2,7 @@ package meta
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -15,29 +13,6 @@ import (
 func Rights(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, table string) ([]schema.Hazard, error) {
 	if rights := catalogues[d].rights; rights != nil {
 		return rights(ctx, conn, tableName{schema: schemaName, table: table})
-	}
-	return nil, nil
-}
-
-// errDeleteUntested accompanies hazards that are complete except for the DELETE privilege.
-var errDeleteUntested = errors.New("a read-only session cannot test the DELETE privilege")
-
-// TestDelete must be called before an INSERT into a table with DeleteUntested. It returns a hazard if a rollback could
-// not delete the row, and otherwise nil. It sends queries only until it has succeeded once.
-func (c *Cache) TestDelete(ctx context.Context, conn Queryer, t *schema.Table) (*schema.Hazard, error) {
-	w := c.watchOf(t)
-	if w != nil && w.mayDelete.Load() {
-		return nil, nil
-	}
-	hazards, err := Rights(ctx, conn, c.dialect, t.Schema, t.Name)
-	if err != nil {
-		return nil, err
-	}
-	if i := slices.IndexFunc(hazards, func(h schema.Hazard) bool { return h.Insert }); i >= 0 {
-		return &hazards[i], nil
-	}
-	if w != nil {
-		w.mayDelete.Store(true)
 	}
 	return nil, nil
 }

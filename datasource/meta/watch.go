@@ -68,9 +68,6 @@ type watch struct {
 	// together with that result.
 	prepared *preparedCheck
 
-	// mayDelete is set once Cache.TestDelete has succeeded.
-	mayDelete atomic.Bool
-
 	// acceptTriggers is the cache's acceptTriggers method.
 	acceptTriggers func(*schema.Table)
 

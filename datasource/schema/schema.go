@@ -125,8 +125,6 @@ type Table struct {
 	Rising []string
 	// Hazards lists the reasons why some changes of the table cannot be undone.
 	Hazards []Hazard
-	// DeleteUntested is true if a read-only session has read the table, so that Hazards may lack a missing DELETE privilege.
-	DeleteUntested bool
 }
 
 // FullName returns the name that identifies the table in lock keys and row images. As in Java, it is "schema.table", or

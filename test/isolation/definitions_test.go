@@ -46,6 +46,7 @@ func TestAnInsertNeedsDeleteAfterAReadOnlyTransactionToo(t *testing.T) {
 	defer run(t.Context(), t, b.usual, "DROP USER "+cfg.User)
 	run(t.Context(), t, b.usual, "GRANT SELECT, INSERT, UPDATE ON * TO "+cfg.User)
 	run(t.Context(), t, b.usual, "GRANT DELETE ON undo_log TO "+cfg.User)
+	cfg.RejectReadOnly = true
 	b.dsn = cfg.FormatDSN()
 	b.usePreset2(t)
 

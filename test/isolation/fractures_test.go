@@ -34,12 +34,12 @@ func (b *bank) keepWriting(t *testing.T, statements func(n int64) string) (stop 
 	}
 }
 
-// repeatQuery runs a query several times, in autocommit mode and as the first statement of a local transaction.
+// repeatQuery runs a query several times, in autocommit mode and in a read-only snapshot.
 func (b *bank) repeatQuery(t *testing.T, text, want string) {
-	for range 8 {
+	for i := range 8 {
 		ctx, end := b.begin(t)
 		assert.Equal(t, want, resultOf(b.db.QueryContext(ctx, text)))
-		tx := b.snapshot(ctx, t, false)
+		tx := b.snapshot(ctx, t, b.driver == "mysql" && i%2 == 0)
 		assert.Equal(t, want, resultOf(tx.QueryContext(ctx, text)))
 		assert.NoError(t, tx.Rollback())
 		end()
@@ -70,14 +70,14 @@ func TestAListOfTheNewestRowsDoesNotStarve(t *testing.T) {
 	})
 }
 
-func TestASnapshotShowsAllOfATransferOrNothing(t *testing.T) {
+func TestASnapshotShowsNoHalfTransferWithoutAWarning(t *testing.T) {
 	const (
 		debit  = "UPDATE account SET n = n - 30 WHERE id = 1"
 		credit = "UPDATE account SET n = n + 30 WHERE id = 2"
 		list   = "SELECT n FROM account WHERE id <= 2 ORDER BY id"
 	)
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		w := b.usePreset2(t)
 		ctx, end := b.begin(t)
 		defer end()
 		before := b.snapshot(ctx, t, true)
@@ -92,7 +92,7 @@ func TestASnapshotShowsAllOfATransferOrNothing(t *testing.T) {
 		if got := resultOf(between.QueryContext(ctx, list)); b.driver == "mysql" {
 			assert.Equal(t, "70 230", got)
 		} else {
-			assert.Contains(t, got, "half of a transaction")
+			assert.Contains(t, fmt.Sprint(w.take()), "half of a transaction")
 		}
 	})
 }

@@ -130,7 +130,9 @@ func New(now int64, maxBytes int) *Memory {
 func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	if m.incomplete(c.Transaction) {
 		for _, table := range read.Tables {
-			m.noteTableOnly(c.Transaction, table.Table)
+			if !read.Locked {
+				m.noteTableOnly(c.Transaction, table.Table)
+			}
 		}
 		return
 	}

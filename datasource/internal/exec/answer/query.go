@@ -76,7 +76,9 @@ type Query struct {
 	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
 	release func()
 	// lastReserved holds the rows of the latest attempt at such a reservation.
+	// justReserved is true for the first run after its grant.
 	lastReserved lockkey.Set
+	justReserved bool
 	// free holds the rows that an Untracked query has locked or waited for, and freeSince is the time at which it did.
 	free      lockkey.Set
 	freeSince time.Time
@@ -205,7 +207,7 @@ func (q *Query) prove(ctx context.Context, r *queryRun) error {
 		return q.afterDirtyRun(ctx, r)
 	}
 	if r.fractured && !q.acceptsFractured(ctx, r) {
-		return q.afterDirtyRun(ctx, r)
+		return q.afterFracturedRun(ctx, r)
 	}
 
 	// The values are committed. Record the read in the transaction, and at the coordinator unless it has already done
@@ -346,10 +348,10 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
 	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
 		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
-			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back, or half of a transaction", r.keys)})
+			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back", r.keys)})
 	case stuckInSnapshot && !q.canUseSpare() && q.excludeUndoneInserts(ctx):
 		return q.retryError(retry.ReadAgain)
-	case q.dirtyRuns < maxDirtyRuns || !q.mayQueue():
+	case q.dirtyRuns < maxDirtyRuns || !(q.mayQueue() || (stuckInSnapshot && q.canUseSpare())):
 		return q.runAgain(nil)
 	}
 
@@ -358,6 +360,7 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 		q.Close()
 		q.lastReserved = lockkey.Exclusive(r.keys.String())
 		q.release, err = q.step.Locks.ReserveForRead(ctx, q.lastReserved, idle)
+		q.justReserved = q.release != nil
 		return err
 	})
 }

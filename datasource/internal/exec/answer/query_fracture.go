@@ -16,6 +16,8 @@ import (
 var errNewRowsKeepArriving = errors.New("transactions keep adding rows to its result in several branches, " +
 	"so it may show some of their rows without the others")
 
+var errSnapshotMayBeFractured = errors.New("its snapshot may show half of a transaction; use READ COMMITTED")
+
 // fromTables returns the value of ext.CheckRead.From.
 func (q *Query) fromTables() (tables []string) {
 	if sel := q.selections[0]; len(q.selections) == 1 && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1 {
@@ -34,7 +36,15 @@ func (q *Query) fromTables() (tables []string) {
 func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 	if q.ranInSnapshot(r) && !q.state.Restartable() {
 		// Usually the snapshot is older than all of the writer's branches, and the application must not lose it.
-		return q.hasNoUndoRecords(ctx, r)
+		if q.hasNoUndoRecords(ctx, r) {
+			return true
+		}
+		if q.canUseSpare() {
+			return false
+		}
+		// The snapshot may just as well have all of the branches, so a failure would break correct programs.
+		q.Gap = cmp.Or(q.Gap, errSnapshotMayBeFractured)
+		return true
 	}
 
 	// A reservation cannot hold back inserts, so a query of the newest rows would never succeed. It is enough for such a
@@ -52,4 +62,15 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 	}
 	q.Gap = cmp.Or(q.Gap, errNewRowsKeepArriving)
 	return true
+}
+
+// afterFracturedRun returns the error that makes the query run again.
+func (q *Query) afterFracturedRun(ctx context.Context, r *queryRun) error {
+	if q.justReserved && q.lastReserved.Covers(lockkey.Exclusive(r.keys.String())) {
+		// The run began so soon after the previous holder's commit that the clocks cannot tell their order. Keep the
+		// reservation, or the same would happen behind the next writer.
+		q.justReserved = false
+		return q.runAgain(nil)
+	}
+	return q.afterDirtyRun(ctx, r)
 }

@@ -139,27 +139,7 @@ func (s *Step) MakePlan(ctx context.Context) (err error) {
 	}
 	s.Plan, err = plan.New(s.Input)
 	s.RefusedByCache = err != nil // A stale cached schema may be the cause, so the executor may reload it and retry.
-	if err != nil {
-		return err
-	}
-	return s.testDeletePrivilege(ctx)
-}
-
-// testDeletePrivilege refuses an INSERT that a rollback could not delete, if the table's definition leaves that open.
-func (s *Step) testDeletePrivilege(ctx context.Context) error {
-	for _, t := range s.Targets {
-		if !t.Table.DeleteUntested || t.Statement.Kind != sqlparse.Insert || s.LocksOnly || s.Session.Catalog().ReadOnly() {
-			continue
-		}
-		hazard, err := s.dialect.Tables().TestDelete(ctx, s.Session.Catalog(), t.Table)
-		if err != nil {
-			return err
-		}
-		if hazard != nil {
-			return sqlparse.Refuse("table "+t.Table.Name+": "+hazard.Reason, hazard.Remedy)
-		}
-	}
-	return nil
+	return err
 }
 
 // ChangesRows reports whether the statement writes rows that AT must protect.
