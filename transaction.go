@@ -14,6 +14,8 @@ var (
 	// ErrLockConflict means that the transaction was rolled back because another one changed the same row. Run it
 	// again, or set Options.Retries.
 	ErrLockConflict = tm.ErrLockConflict
+	// ErrCannotValidate means that a query, a called service or the coordinator cannot serve Options.RepeatableRead.
+	ErrCannotValidate = tm.ErrCannotValidate
 	// ErrOutcomeUnknown means that the commit was requested, but the response was lost. The transaction is still
 	// atomic, but it may have committed, so do not simply run it again.
 	ErrOutcomeUnknown = tm.ErrOutcomeUnknown
@@ -28,6 +30,7 @@ var (
 //     function does outside of the transaction is repeated.
 //   - RetryFor selects the errors that are retried. Default: [ErrLockConflict] and [tm.ErrMismatch].
 //   - RetryDelay is the mean delay before the first retry. It doubles up to six times. Default 20 ms.
+//   - RepeatableRead lets the transaction commit only if the rows that it has read are unchanged. Set Retries with it.
 //   - BusinessKey is your own name for the transaction, such as an order number, by which operators can find it.
 //   - Propagation says what happens if the context already carries a transaction. The default, [tm.Required], joins
 //     that transaction. [tm.RequiresNew] begins a separate one.

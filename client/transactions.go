@@ -33,7 +33,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	millis, longTimeout := ext.SplitTimeout(timeout)
 	extension := ext.Begin{
 		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Inside: check.Inside,
-		Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: longTimeout,
+		Checked: check.Checked, Repeatable: check.Repeatable, KeepAlive: check.KeepAliveUntil != nil, Timeout: longTimeout,
 	}
 	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, defaultTransactionName)},

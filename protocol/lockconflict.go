@@ -10,3 +10,7 @@ var (
 	// ErrDeadlock means that global transactions are waiting for each other's rows.
 	ErrDeadlock = errors.New("global deadlock")
 )
+
+// ErrCannotValidate means that a transaction has asked for repeatable reads, but has a read, a participant or a
+// coordinator that cannot give them.
+var ErrCannotValidate = errors.New("repeatable reads cannot be validated")

@@ -57,7 +57,7 @@ var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot 
 // unchecked transaction that has done no work sends no receipt.
 func (t *Tx) newCheck() *txlabel.Check {
 	scope := t.scope // the record of this process's writes and calls in the transaction
-	extension := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
+	extension := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches), Repeatable: t.repeatable}
 	if !scope.Idle() || scope.Checked() {
 		extension.Receipt = new(scope.Receipt())
 		extension.Checked = scope.Checked()
@@ -81,6 +81,8 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 	refusedForMismatch := check.Mismatch != "" && check.Checked && outcome != nil
 	committedUncompared := outcome == nil && check.Checked && check.Answered && !check.Compared
 	switch {
+	case check.Invalid.Reason != "" && outcome != nil:
+		return fmt.Errorf("%w: %w%s", outcome, check.Invalid.Err(), t.keySuffix())
 	case refusedForMismatch:
 		report.Kind = check.Kind.WhenRefused()
 		hazard.Log(ctx, report)

@@ -15,6 +15,7 @@ var errorDocs = errdoc.Table{
 	{Sentinel: ErrOutcomeUnknown, Entry: errdoc.OutcomeUnknown},
 	{Sentinel: ErrMismatch, Entry: errdoc.BranchMismatch},
 	{Sentinel: ErrHiddenError, Entry: errdoc.HiddenError},
+	{Sentinel: ErrCannotValidate, Entry: errdoc.CannotValidate},
 	{Sentinel: ErrDeadlock, Entry: errdoc.Deadlock},
 	{Sentinel: ErrLockConflict, Entry: errdoc.LockConflict},
 	{Sentinel: ErrTimedOut, Entry: errdoc.TimedOut},

@@ -78,6 +78,9 @@ func (p Propagation) String() string {
 // ran into a lock conflict, the error also matches ErrLockConflict. The other possible errors are ErrPropagation and
 // the errors of Manager.Begin and Tx.Commit.
 func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
+	if opts.RepeatableRead {
+		fn = onlyIfRepeatable(fn)
+	}
 	currentXID := xid.Active(ctx)
 	runOutside := func() error {
 		ctx, _ := Suspend(ctx)

@@ -120,6 +120,13 @@ type Options struct {
 	// search by it. It must be UTF-8 of at most 256 bytes, and need not be unique. A Run that joins a transaction
 	// ignores it.
 	BusinessKey string
+	// RepeatableRead lets the transaction commit only if no other transaction has changed a row that it has read, in any
+	// Go service. Otherwise it fails with ErrLockConflict, so set Retries too. New rows that match a query's condition
+	// (phantoms) are not noticed.
+	//
+	// The level needs preset 2 and a coordinator on its embedded log, and implies Config.Checked. Whatever cannot be
+	// validated fails with ErrCannotValidate. See docs/repeatable-read.md.
+	RepeatableRead bool
 }
 
 // Tx is a global transaction that this process began, and must commit or roll back. [Manager.Begin] returns a Tx, for
@@ -129,8 +136,10 @@ type Tx struct {
 	name    string
 	// businessKey is Options.BusinessKey.
 	businessKey string
-	xid         string
-	timeout     time.Duration
+	// repeatable is Options.RepeatableRead.
+	repeatable bool
+	xid        string
+	timeout    time.Duration
 	// started is taken before the begin request is sent, so that the local deadline is never later than the
 	// coordinator's.
 	started time.Time
@@ -206,7 +215,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, maxTimeout time
 	// Round the timeout up to a whole millisecond.
 	timeout = (min(timeout, maxTimeout) + time.Millisecond - 1).Truncate(time.Millisecond)
 	t := &Tx{
-		manager: m, name: opts.Name, businessKey: opts.BusinessKey, timeout: timeout, origin: from,
+		manager: m, name: opts.Name, businessKey: opts.BusinessKey, repeatable: opts.RepeatableRead, timeout: timeout, origin: from,
 		exit: func(error) {}, hooks: slices.Concat(m.cfg.Hooks, opts.Hooks),
 	}
 	if err := m.begin(ctx, t, keepAlive); err != nil {
@@ -237,7 +246,10 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	t.ended = make(chan struct{})
 	// check carries Qiao's extension fields to the client, and the coordinator's
 	// answer to them back.
-	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID}
+	check := txlabel.Check{
+		Commit:  ext.Commit{Checked: m.cfg.Checked || t.repeatable, Repeatable: t.repeatable},
+		RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID,
+	}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
 	}
@@ -249,7 +261,8 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 
 	t.xid = x
 	t.scope = inflight.OpenWith(x, inflight.Settings{
-		Checked: m.cfg.Checked, IgnoreCalls: m.cfg.IgnoreRunningCalls, Safeguards: m.safeguards, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
+		Checked: check.Checked, Repeatable: t.repeatable, IgnoreCalls: m.cfg.IgnoreRunningCalls,
+		Safeguards: m.safeguards, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})
 	t.running.Store(true)
 	m.open.add(t)
@@ -258,6 +271,9 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	// Fail unless the coordinator has confirmed that it supports Config.Checked.
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
+	}
+	if t.repeatable && !check.Validates {
+		err = errCoordinatorCannotValidate
 	}
 	if err != nil {
 		defer t.end()

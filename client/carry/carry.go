@@ -113,8 +113,14 @@ const withinSagaPrefix = xid.TypeAT + " "
 // Pairs returns the header keys and values that pass the transaction of ctx to another service, or nil if there is
 // nothing to pass. The pairs do not ask for a receipt. For calls that have a reply, use [Send].
 func Pairs(ctx context.Context) [][2]string {
-	inflight.ScopeOf(ctx).HandOn()
+	handOn(ctx)
 	return pairsOf(ctx)
+}
+
+// handOn records that the transaction is passed to a service that returns no receipt.
+func handOn(ctx context.Context) {
+	inflight.ScopeOf(ctx).HandOn()
+	_ = refuseUnconfirmed(ctx, "a message without a reply") // The commit returns the error.
 }
 
 // pairsOf is like Pairs, but does not record that the transaction was passed to a
@@ -139,7 +145,7 @@ func pairsOf(ctx context.Context) [][2]string {
 // and Replace returns nil. The header must be intentional there, because a phase-two request from the coordinator has
 // no headers that could have been forwarded by mistake.
 func Replace(ctx context.Context, header map[string][]string) [][2]string {
-	inflight.ScopeOf(ctx).HandOn()
+	handOn(ctx)
 	return replace(ctx, header)
 }
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -71,6 +73,8 @@ type Outgoing struct {
 	// cachedReply is true if the reply has the receipt of another transaction, which suggests that it comes from a
 	// cache.
 	cachedReply bool
+	// repeatable is true if the reply has confirmed that the service has repeatable reads.
+	repeatable bool
 	// receipt is the latest valid receipt of the reply, or nil.
 	receipt *ext.Receipt
 	// hiddenError came with receipt. It describes an exception that a Java handler threw although its reply reports
@@ -198,6 +202,9 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ctx := o.context()
+	if o.call.Repeatable && confirmsRepeatable(o.call.XID, headers) {
+		o.repeatable = true
+	}
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
 	if kind == receiptRevoked && err == nil { // The reply began as a success, but the handler failed later.
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
@@ -209,6 +216,11 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	}
 	if kind == receiptForeign {
 		o.cachedReply = true
+	}
+
+	serviceHasReplied := receipt != nil || (err == nil && receiptDue)
+	if o.call.Repeatable && serviceHasReplied && !o.repeatable {
+		err = cmp.Or(err, refuseUnconfirmed(ctx, o.name))
 	}
 
 	// The work of a failed call is kept only if the reply has a receipt, and the
@@ -295,32 +307,44 @@ const (
 // takeReceipt removes all receipts from headers. It returns the last receipt that belongs to transaction x, and the
 // hidden error that follows that receipt.
 func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, hidden ext.HiddenError, kind receiptKind) {
+	for text := range receiptValues(headers) {
+		r, ok := ext.ParseReceipt(text)
+		switch {
+		case ok && r.Transaction == xid.ID(x):
+			receipt = &r
+			hidden = ext.HiddenError{}
+			kind = receiptValid
+		case text == failedReceipt(x):
+			receipt = nil
+			kind = receiptRevoked
+		case ok && kind == receiptAbsent:
+			kind = receiptForeign
+		case !ok && hidden.Exception == "":
+			hidden, _ = ext.ParseHiddenError(text, xid.ID(x))
+		}
+	}
 	for _, header := range headers {
-		for key, values := range header {
-			if !strings.EqualFold(key, KeyReceipt) {
-				continue
-			}
-			delete(header, key)
-			for text := range strings.SplitSeq(strings.Join(values, ","), ",") {
-				text = strings.TrimSpace(text)
-				r, ok := ext.ParseReceipt(text)
-				switch {
-				case ok && r.Transaction == xid.ID(x):
-					receipt = &r
-					hidden = ext.HiddenError{}
-					kind = receiptValid
-				case text == failedReceipt(x):
-					receipt = nil
-					kind = receiptRevoked
-				case ok && kind == receiptAbsent:
-					kind = receiptForeign
-				case !ok && hidden.Exception == "":
-					hidden, _ = ext.ParseHiddenError(text, xid.ID(x))
+		maps.DeleteFunc(header, func(key string, _ []string) bool { return strings.EqualFold(key, KeyReceipt) })
+	}
+	return receipt, hidden, kind
+}
+
+// receiptValues yields the comma-separated values of KeyReceipt.
+func receiptValues(headers []map[string][]string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, header := range headers {
+			for key, values := range header {
+				if !strings.EqualFold(key, KeyReceipt) {
+					continue
+				}
+				for text := range strings.SplitSeq(strings.Join(values, ","), ",") {
+					if !yield(strings.TrimSpace(text)) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return receipt, hidden, kind
 }
 
 // failedReceipt returns the value of KeyReceipt that says that the handler has

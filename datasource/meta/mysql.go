@@ -65,6 +65,9 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 	if err != nil {
 		return nil, err
 	}
+	if err := readDependents(ctx, conn, schema.MySQL, t, tableArgs(n)...); err != nil {
+		return nil, err
+	}
 	for _, c := range t.Columns {
 		if c.Opaque { // The user may not read this column, so an UPDATE of it could not be undone.
 			hazard := missingRightHazard("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column",

@@ -40,6 +40,9 @@ func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table
 	if err := readPostgresKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
+	if err := readDependents(ctx, conn, schema.PostgreSQL, t, postgresOID(t)); err != nil {
+		return nil, err
+	}
 	for _, c := range t.Columns {
 		// An opaque column has a type whose values AT's row images cannot store exactly.
 		if c.Opaque && (!c.Generated || t.IsKey(c.Name)) {

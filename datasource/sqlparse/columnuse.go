@@ -26,6 +26,8 @@ type assignment struct {
 	buildsOn []string
 	// coalesceArgument is the first argument if the expression is COALESCE(value, column).
 	coalesceArgument Value
+	// fromClock is true if the value is the current time.
+	fromClock bool
 }
 
 // MayRead reports whether the statement may use a column in any way. qualifier is the name or alias by which the
@@ -72,6 +74,14 @@ func (u *columnUse) IsRelative(qualifier, column string) bool {
 	}
 	return assigned
 }
+
+// IsFromClock reports whether the statement sets the column to the current time.
+func (u *columnUse) IsFromClock(column string) bool {
+	return slices.ContainsFunc(u.assignments, func(a assignment) bool { return a.fromClock && strings.EqualFold(a.column, column) })
+}
+
+// HasLimit reports whether the statement may return only some of the rows that match it.
+func (u *columnUse) HasLimit() bool { return u.names["limit"] || u.names["fetch"] || u.names["offset"] }
 
 func (s *source) lowerName(i int) string {
 	name, _ := s.name(i)
@@ -144,6 +154,7 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	}
 	if w.isKeywordIn(value.from, " NOW CURRENT_TIMESTAMP CLOCK_TIMESTAMP UTC_TIMESTAMP ") {
 		a.buildsOn = []string{""} // a value from the clock counts as relative; see IsRelative
+		a.fromClock = true
 	}
 	if list, ok := w.argumentsOf(value, "COALESCE"); ok {
 		args := w.splitAt(list, ',')

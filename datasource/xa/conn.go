@@ -172,6 +172,9 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	if err != nil {
 		return nil, err
 	}
+	if err := c.admitQuery(ctx, xid, st.query); err != nil {
+		return nil, err
+	}
 	work := func() (err error) {
 		rows, err = run(ctx)
 		return err

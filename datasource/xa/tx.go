@@ -72,7 +72,7 @@ func (c *conn) beginLocal(ctx context.Context, xid string, opts driver.TxOptions
 	if xid != "" && !opts.ReadOnly {
 		return c.beginBranch(ctx, xid, opts, first)
 	}
-	t := &localTx{conn: c, xid: xid, opts: opts, joinable: xid == "" && c.tx == nil}
+	t := &localTx{conn: c, xid: xid, opts: opts, caller: inflight.ScopeOf(ctx), joinable: xid == "" && c.tx == nil}
 	err := c.callDriver(ctx, func() (err error) {
 		t.plain, err = wrap.Begin(ctx, c.inner, opts)
 		return err

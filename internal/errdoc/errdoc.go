@@ -22,6 +22,7 @@ const (
 	TimedOut       Entry = "docs/errors.md#tmerrtimedout"
 	BranchMismatch Entry = "docs/errors.md#tmerrmismatch"
 	HiddenError    Entry = "docs/errors.md#tmerrhiddenerror"
+	CannotValidate Entry = "docs/errors.md#tmerrcannotvalidate"
 	RollbackOnly   Entry = "docs/errors.md#tmerrrollbackonly"
 	RolledBack     Entry = "docs/errors.md#tmerrrolledback"
 	OutcomeUnknown Entry = "docs/errors.md#tmerroutcomeunknown"

@@ -80,8 +80,15 @@ func (s *Scope) Receipt() ext.Receipt {
 	return s.ledger.Receipt()
 }
 
-// Reply returns the value of Qiao-Receipt for a handler's reply: the receipt r, and the scope's hidden error.
-func (s *Scope) Reply(r ext.Receipt) string { return s.HiddenError().AppendTo(r.String()) }
+// Reply returns the value of Qiao-Receipt for a handler's reply: the receipt r, and its notes.
+func (s *Scope) Reply(r ext.Receipt) string {
+	text := s.HiddenError().AppendTo(r.String())
+	// A service that has forwarded the request's header may forward the note too, although its own reads are unchecked.
+	if s.Repeatable() && s.config.ForwardedPath == "" {
+		text += ", " + ext.RepeatableNote(r.Transaction)
+	}
+	return text
+}
 
 // HiddenError returns the hidden error of the first successful call that has one, or the zero value. A hidden error is
 // an exception that a Java handler threw although it replied with success.

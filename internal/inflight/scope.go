@@ -98,6 +98,8 @@ func Open(xid string) *Scope { return OpenWith(xid, Settings{}) }
 type Settings struct {
 	// Checked makes hazards such as orphans prevent the commit.
 	Checked bool
+	// Repeatable is true if the transaction has repeatable reads.
+	Repeatable bool
 	// IgnoreCalls makes End and Seal consider only writes, not calls.
 	IgnoreCalls bool
 	// Safeguards are the optional checks of the initiator's client.
@@ -110,7 +112,7 @@ type Settings struct {
 
 // OpenWith is like [Open], but applies the given settings.
 func OpenWith(xid string, with Settings) *Scope {
-	call := ext.Call{XID: xid, Checked: with.Checked, Retry: with.Earlier.LastXID != ""}
+	call := ext.Call{XID: xid, Checked: with.Checked, Repeatable: with.Repeatable, Retry: with.Earlier.LastXID != ""}
 	s := newScope(call, with.Safeguards)
 	s.config.ID = newID()
 	s.config.EarlierWork = with.Earlier.requestsWithWork
@@ -232,6 +234,9 @@ func (s *Scope) IsInitiator() bool { return s != nil && s.config.IsInitiator() }
 // Checked reports whether the transaction is checked, which means that hazards such as orphans prevent its commit
 // instead of only being reported.
 func (s *Scope) Checked() bool { return s != nil && s.config.Checked }
+
+// Repeatable reports whether the transaction has repeatable reads.
+func (s *Scope) Repeatable() bool { return s != nil && s.config.Repeatable }
 
 // Has reports whether a safeguard applies to the scope.
 func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }

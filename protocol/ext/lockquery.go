@@ -269,19 +269,22 @@ type CheckDecided struct {
 	Shared int `head:"qiao-shared"`
 	// As in Register.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
+	// The statement without its values, if the transaction has repeatable reads. The rows then count as read, and
+	// `qiao-clean-for` also ends at their last commit.
+	Statement string `head:"qiao-statement"`
 }
 
 // Head encodes e.
 func (e CheckDecided) Head() Head {
 	h := Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head()
-	return putNonEmpty(h, protocol.HeadDecided, numberText(e.Cursor, true /* set */))
+	return putNonEmpty(h, protocol.HeadDecided, numberText(e.Cursor, true /* set */), protocol.HeadStatement, e.Statement)
 }
 
 // ParseCheckDecided decodes h.
 func ParseCheckDecided(h Head) CheckDecided {
 	register := ParseRegister(h)
 	cursor, _ := parseNumber(h[protocol.HeadDecided], 64)
-	return CheckDecided{cursor, register.Shared, register.Groups}
+	return CheckDecided{cursor, register.Shared, register.Groups, h[protocol.HeadStatement]}
 }
 
 // Decided is sent with the response to CheckDecided. Here, a value is called dirty if its transaction has rolled it

@@ -55,6 +55,11 @@ type CheckRead struct {
 	// The query has locked its rows, so its columns may be overwritten regardless of earlier reads. The rows are sent
 	// without values.
 	Locked bool `json:"locked,omitempty"`
+	// The caller knows that the transaction has repeatable reads, and so runs no query unchecked. `qiao-clean-for` then
+	// also ends at the rows' last commit. A read of such a transaction is refused without this member.
+	Repeatable bool `json:"repeatable,omitempty"`
+	// Pairs of a transaction id and a branch id: the undo records in the query's snapshot. See `qiao-misses-branch`.
+	Branches [][2]uint64 `json:"branches,omitempty"`
 }
 
 // Head encodes the operation.
@@ -73,8 +78,11 @@ type TableRead struct {
 	// For each row, the fingerprint of its primary key, followed by the fingerprint of each column's value.
 	Rows [][]uint64 `json:"rows,omitempty"`
 	// Pairs of fingerprints. The first is a primary key or unique value that the query has searched for. The second is
-	// the row that was found, or 0 if there was none.
+	// the row that was found, or 0 if there was none. A search by other columns is sent as a RowWrite's `search` and 0.
 	Lookups [][2]uint64 `json:"lookups,omitempty"`
+	// Like `rows`, for the rows that the local transaction has changed, with the values from before its changes. They
+	// count if these changes are rolled back.
+	Originals [][]uint64 `json:"originals,omitempty"`
 }
 
 // ReadChecked is sent with the response to CheckRead, together with a Decided.
@@ -89,6 +97,10 @@ type ReadChecked struct {
 	// a table of `from` in another. An older query may show half of that transaction, and should run again. The key is
 	// absent without `from`, and up to release 0.6.0.
 	WholeForMicros int64 `head:"qiao-whole-for"`
+	// A transaction of `branches` has changed one of the rows in a branch that is not listed, and has committed since the
+	// snapshot began. So the query does show half of that transaction.
+	MissesBranch bool `head:"qiao-misses-branch"`
+	Invalid
 }
 
 // Head encodes e.
@@ -97,7 +109,10 @@ func (e ReadChecked) Head() Head {
 	for i, row := range e.QueueFor {
 		rows[i] = strconv.FormatUint(row, 10)
 	}
-	h := putNonEmpty(nil, protocol.HeadRemembered, flagText(e.Remembered), protocol.HeadQueueFor, strings.Join(rows, ","))
+	h := putNonEmpty(e.Invalid.Head(),
+		protocol.HeadRemembered, flagText(e.Remembered),
+		protocol.HeadMissesBranch, flagText(e.MissesBranch),
+		protocol.HeadQueueFor, strings.Join(rows, ","))
 	if e.WholeForMicros <= 0 {
 		return h
 	}
@@ -106,7 +121,7 @@ func (e ReadChecked) Head() Head {
 
 // ParseReadChecked decodes h.
 func ParseReadChecked(h Head) ReadChecked {
-	e := ReadChecked{Remembered: h[protocol.HeadRemembered] != ""}
+	e := ReadChecked{Remembered: h[protocol.HeadRemembered] != "", MissesBranch: h[protocol.HeadMissesBranch] != "", Invalid: ParseInvalid(h)}
 	if micros, err := strconv.ParseInt(h[protocol.HeadWholeFor], 10, 64); err == nil && micros > 0 {
 		e.WholeForMicros = micros
 	}
@@ -116,6 +131,36 @@ func ParseReadChecked(h Head) ReadChecked {
 		}
 	}
 	return e
+}
+
+// Invalid says why a transaction with repeatable reads cannot commit, or why a list cannot be saved. It is sent with a
+// ReadChecked, a StaleWrite, and the Verdict of a Commit.
+type Invalid struct {
+	// A sentence that names the cause, which is usually a row and the query that has read it.
+	Reason string `head:"qiao-invalid"`
+	// A retry of the transaction would fail too.
+	Permanent bool `head:"qiao-permanent"`
+}
+
+// Head encodes e.
+func (e Invalid) Head() Head {
+	return putNonEmpty(nil, protocol.HeadInvalid, e.Reason, protocol.HeadPermanent, flagText(e.Permanent))
+}
+
+// ParseInvalid decodes h.
+func ParseInvalid(h Head) Invalid {
+	return Invalid{h[protocol.HeadInvalid], h[protocol.HeadPermanent] != ""}
+}
+
+// Err returns the error for the application, or nil if e is the zero value.
+func (e Invalid) Err() error {
+	switch {
+	case e.Reason == "":
+		return nil
+	case e.Permanent:
+		return fmt.Errorf("%w: %s", protocol.ErrCannotValidate, e.Reason)
+	}
+	return fmt.Errorf("%w: %s", protocol.ErrLockConflict, e.Reason)
 }
 
 // Registered is sent with the successful response to the Register of an AT branch.
@@ -161,6 +206,9 @@ type RowWrite struct {
 	KeysAfter []uint64 `json:"keysAfter,omitempty"`
 	// The columns that were changed or overwritten.
 	Columns []ColumnWrite `json:"columns,omitempty"`
+	// If the statement removes the row from a set, as `DELETE … WHERE parent = 1` does: a fingerprint of the table and of
+	// the equalities in its WHERE.
+	Search uint64 `json:"search,omitempty"`
 	// If set, this element describes a Reread of the row instead of a change, and has no keys or columns.
 	Reread *Reread `json:"reread,omitempty"`
 }
@@ -178,9 +226,9 @@ type Reread struct {
 	Values []uint64 `json:"values,omitempty"`
 }
 
-// Overwrites reports whether any column is overwritten.
+// Overwrites reports whether any column may be overwritten.
 func (w RowWrite) Overwrites() bool {
-	return slices.ContainsFunc(w.Columns, func(c ColumnWrite) bool { return c.Overwrites })
+	return slices.ContainsFunc(w.Columns, func(c ColumnWrite) bool { return c.Overwrites || c.OverwritesNull })
 }
 
 // ColumnWrite describes the change of one column.
@@ -195,6 +243,16 @@ type ColumnWrite struct {
 	Overwrites bool `json:"overwrites,omitempty"`
 	// The column is the row's version, which the statement has tested, as in `WHERE version = ?`.
 	IsVersion bool `json:"isVersion,omitempty"`
+	// The change counts as an overwrite if the transaction has read NULL, as `used_at = NOW()` does.
+	OverwritesNull bool `json:"overwritesNull,omitempty"`
+}
+
+// NullFingerprint is the fingerprint of NULL.
+const NullFingerprint = 2
+
+// Replaces reports whether the change is an overwrite for a transaction that has read the given value.
+func (c ColumnWrite) Replaces(read uint64) bool {
+	return c.Overwrites || (c.OverwritesNull && read == NullFingerprint)
 }
 
 // StaleWrite is sent with a response that refuses a CheckWrites. It identifies the write that was based on an outdated
@@ -206,11 +264,12 @@ type StaleWrite struct {
 	Column string `head:"qiao-stale-column"`
 	// The query that has read the row. It is absent if the coordinator has lost the transaction's reads.
 	Query string `head:"qiao-stale-query"`
+	Invalid
 }
 
 // Head encodes e.
 func (e StaleWrite) Head() Head {
-	return putNonEmpty(nil,
+	return putNonEmpty(e.Invalid.Head(),
 		protocol.HeadStaleRow, numberText(int64(e.Index), true /* set */),
 		protocol.HeadStaleColumn, e.Column,
 		protocol.HeadStaleQuery, e.Query)
@@ -224,6 +283,8 @@ func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 	refused := rows[min(e.Index, len(rows)-1)]
 	row := fmt.Sprintf("row %.200s of %s", refused.LockKey, protocol.HideCredentials(resource))
 	switch {
+	case e.Reason != "":
+		return e.Reason
 	case e.Query == "":
 		return "the coordinator has lost the reads of this transaction, because of a restart, a change of leader or their number, " +
 			"so it cannot prove that overwriting " + row + " loses no update" + remedy
@@ -237,7 +298,7 @@ func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 // ParseStaleWrite decodes h.
 func ParseStaleWrite(h Head) StaleWrite {
 	index, _ := parseNumber(h[protocol.HeadStaleRow], 32)
-	return StaleWrite{int(max(index, 0)), h[protocol.HeadStaleColumn], h[protocol.HeadStaleQuery]}
+	return StaleWrite{int(max(index, 0)), h[protocol.HeadStaleColumn], h[protocol.HeadStaleQuery], ParseInvalid(h)}
 }
 
 // ReadLockAdvice is added to the report of a conflict or a contended row if the row's lock was taken by a query.

@@ -44,6 +44,8 @@ type Call struct {
 	Checked bool
 	// Retry is true if the transaction is a retry of a rolled-back transaction.
 	Retry bool
+	// Repeatable is true if the transaction has repeatable reads. The reply then needs a RepeatableNote.
+	Repeatable bool
 	// BranchType repeats the header TX_BRANCH_TYPE. It is empty for AT.
 	BranchType string
 }
@@ -62,6 +64,9 @@ func (c Call) String() string {
 	}
 	if c.Retry {
 		text += ";retry=1"
+	}
+	if c.Repeatable {
+		text += ";repeatable=1"
 	}
 	if c.BranchType != "" {
 		text += ";type=" + c.BranchType
@@ -83,11 +88,19 @@ func ParseCall(text string) (c Call) {
 			c.Checked = value == "1"
 		case name == "retry":
 			c.Retry = value == "1"
+		case name == "repeatable":
+			c.Repeatable = value == "1"
 		case name == "type":
 			c.BranchType = value
 		}
 	}
 	return c
+}
+
+// RepeatableNote returns the note by which a handler confirms that the coordinator validates its reads. It follows the
+// receipt in Qiao-Receipt, after a comma.
+func RepeatableNote(transaction int64) string {
+	return strconv.FormatInt(transaction, 10) + " repeatable"
 }
 
 // MaxCallTimeout is the largest value of the parameter "timeout" in Qiao-Call. This value also means that the caller

@@ -2,6 +2,7 @@ package ext
 
 import (
 	"math"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -63,6 +64,9 @@ type Begin struct {
 	// holds, so the lock queries CheckDecided and CheckRead report a deadlock in
 	// that case.
 	Inside string `head:"qiao-inside"`
+	// The transaction may commit only if the rows that it has read are unchanged. Unless the response has the same flag,
+	// the node cannot validate reads, and the client must not use the transaction.
+	Repeatable bool `head:"qiao-repeatable"`
 }
 
 // Head encodes e.
@@ -74,7 +78,8 @@ func (e Begin) Head() Head {
 		protocol.HeadKeepAlive, flagText(e.KeepAlive),
 		protocol.HeadTimeout, e.Timeout.text(),
 		protocol.HeadRetryOf, e.RetryOf,
-		protocol.HeadInside, e.Inside)
+		protocol.HeadInside, e.Inside,
+		protocol.HeadRepeatable, flagText(e.Repeatable))
 }
 
 // ParseBegin decodes h.
@@ -88,6 +93,7 @@ func ParseBegin(h Head) Begin {
 		Timeout:     Millis{timeout, valid},
 		RetryOf:     h[protocol.HeadRetryOf],
 		Inside:      h[protocol.HeadInside],
+		Repeatable:  h[protocol.HeadRepeatable] != "",
 	}
 }
 
@@ -157,7 +163,13 @@ type Commit struct {
 	// caller, which uses no receipts, disconnected or timed out before the reply.
 	// Without the flag, both kinds are only reported.
 	RollbackOnFailedCalls bool `head:"qiao-failed-calls"`
+	// The transaction was begun with this flag. The request must also have `qiao-checked` and a receipt, and the word
+	// `repeatable` and a space precede the receipt. So a new leader that does not know the flag finds an invalid
+	// receipt, and rolls back.
+	Repeatable bool `head:"qiao-repeatable"`
 }
+
+const repeatablePrefix = "repeatable "
 
 // Head encodes e. All keys but `qiao-xa-failure` concern the comparison with the
 // receipt, so they are omitted if there is no receipt.
@@ -166,10 +178,15 @@ func (e Commit) Head() Head {
 	if e.Receipt == nil {
 		return h
 	}
+	receipt := e.Receipt.encode(maxCommitReceiptBytes)
+	if e.Repeatable {
+		receipt = repeatablePrefix + receipt
+	}
 	return putNonEmpty(h,
+		protocol.HeadRepeatable, flagText(e.Repeatable),
 		protocol.HeadPeriods, string(e.Periods),
 		protocol.HeadFailedCalls, flagText(e.RollbackOnFailedCalls),
-		protocol.HeadReceipt, e.Receipt.encode(maxCommitReceiptBytes),
+		protocol.HeadReceipt, receipt,
 		protocol.HeadChecked, flagText(e.Checked),
 		protocol.HeadCalls, string(e.Calls))
 }
@@ -180,7 +197,7 @@ func ParseCommit(h Head) Commit {
 	if h[protocol.HeadReceipt] == "" {
 		return Commit{RollbackOnXAFailure: onXAFailure}
 	}
-	receipt, _ := ParseReceipt(h[protocol.HeadReceipt])
+	receipt, _ := ParseReceipt(strings.TrimPrefix(h[protocol.HeadReceipt], repeatablePrefix))
 	return Commit{
 		Receipt:               &receipt,
 		Checked:               h[protocol.HeadChecked] != "",
@@ -188,6 +205,7 @@ func ParseCommit(h Head) Commit {
 		RollbackOnXAFailure:   onXAFailure,
 		Periods:               Periods(h[protocol.HeadPeriods]),
 		RollbackOnFailedCalls: h[protocol.HeadFailedCalls] != "",
+		Repeatable:            h[protocol.HeadRepeatable] != "",
 	}
 }
 
@@ -204,11 +222,15 @@ type Verdict struct {
 	Kind HazardKind `head:"qiao-hazard"`
 	// The name of the initiator's call that led to the orphan, taken from `qiao-calls`.
 	Call string `head:"qiao-call"`
+	// In the response to a Begin: the node will validate the transaction's reads.
+	Validates bool `head:"qiao-repeatable"`
+	Invalid
 }
 
 // Head encodes e.
 func (e Verdict) Head() Head {
-	return putNonEmpty(nil,
+	return putNonEmpty(e.Invalid.Head(),
+		protocol.HeadRepeatable, flagText(e.Validates),
 		protocol.HeadCompared, flagText(e.Compared),
 		protocol.HeadMismatch, e.Mismatch,
 		protocol.HeadHazard, string(e.Kind),
@@ -218,10 +240,12 @@ func (e Verdict) Head() Head {
 // ParseVerdict decodes h.
 func ParseVerdict(h Head) Verdict {
 	return Verdict{
-		Compared: h[protocol.HeadCompared] != "",
-		Mismatch: h[protocol.HeadMismatch],
-		Kind:     HazardKind(h[protocol.HeadHazard]),
-		Call:     h[protocol.HeadCall],
+		Compared:  h[protocol.HeadCompared] != "",
+		Mismatch:  h[protocol.HeadMismatch],
+		Kind:      HazardKind(h[protocol.HeadHazard]),
+		Call:      h[protocol.HeadCall],
+		Validates: h[protocol.HeadRepeatable] != "",
+		Invalid:   ParseInvalid(h),
 	}
 }
 

@@ -225,7 +225,7 @@ func Packages() []Package {
 		{"client/naming/namingserver", false, "Seata's own naming server as a registry", []string{"client/naming/file", "client/naming/webapi"}},
 		{"client/naming/xds", false, "finds coordinators through the control plane of a mesh, such as Istio's; a module of its own", []string{"client/naming", "internal/certs"}},
 		{"client/naming/namingtest", false, "the conformance suite that every registry must pass", []string{"client/naming"}},
-		{"client/carry", false, "the transaction data that a call carries, and how the receiver treats it", []string{"internal/callfault", "protocol/xid", "internal/inflight", "internal/phasetwo", "client/internal/claim"}},
+		{"client/carry", false, "the transaction data that a call carries, and how the receiver treats it", []string{"internal/callfault", "protocol/xid", "internal/inflight", "internal/phasetwo", "internal/sqlctx", "client/internal/claim"}},
 		{"client/grpc", false, "carries the transaction over gRPC, unary and streams", []string{"client/carry"}},
 		{"client/dubbo", false, "carries the XID over dubbo-go, and TCC actions called through it; a module of its own",
 			[]string{"client/carry", "rm/tcc"}},

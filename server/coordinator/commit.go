@@ -18,7 +18,10 @@ type commitRequest struct {
 	// mismatch describes how the receipt differs from the registered branches. It is set at the decision, which may be
 	// long before the reply.
 	mismatch txn.Mismatch
-	reply    Replier
+	// repeatable is true if the transaction has repeatable reads. invalid is set if they prevent the commit.
+	repeatable bool
+	invalid    ext.Invalid
+	reply      Replier
 }
 
 // commit handles a GlobalCommit. It queues the request for the transaction's state
@@ -28,7 +31,9 @@ func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, extension ex
 		Only: from.restrictedTo(), Receipt: extension.Receipt, Checked: extension.Checked, Calls: extension.Calls, RollbackOnXAFailure: extension.RollbackOnXAFailure,
 		Periods: extension.Periods, RollbackOnFailedCalls: extension.RollbackOnFailedCalls,
 	}
-	c.enqueue(m.XID, e, &commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), hasReceipt: extension.Receipt != nil, reply: reply})
+	c.enqueue(m.XID, e, &commitRequest{
+		c: c, qiao: from.Qiao, http: from.overHTTP(), hasReceipt: extension.Receipt != nil, repeatable: extension.Repeatable, reply: reply,
+	})
 }
 
 func (q *commitRequest) onReply(r txn.Reply, err error) {
@@ -47,7 +52,7 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	neverCommitted := r.Status == protocol.StatusFinished && c.orderedStore != nil
 	head := outcomeHead(q.qiao || q.hasReceipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
 	if q.hasReceipt {
-		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
+		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call, Invalid: q.invalid}.Head())
 	}
 	// CommitAnswer translates the status, so that a Java client never takes a
 	// rollback for a success. The head map has the real status.

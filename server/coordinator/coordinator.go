@@ -169,10 +169,11 @@ type Coordinator struct {
 	lanes         [laneShards]laneShard
 	queues        phaseTwoQueues // the phase-two requests for each resource manager
 	due           dueLoop
-	resourceWaits resourceWaits // the transactions whose phase two waits for a resource
-	locks         lockWaits     // the queue of requests that wait for row locks
-	dirty         dirtyRows     // the rows whose uncommitted values were recently discarded
-	splits        splitCommits  // the recent commits of which a query may have seen only a part
+	resourceWaits resourceWaits   // the transactions whose phase two waits for a resource
+	locks         lockWaits       // the queue of requests that wait for row locks
+	dirty         dirtyRows       // the rows whose uncommitted values were recently discarded
+	splits        splitCommits    // the recent commits of which a query may have seen only a part
+	repeatable    repeatableReads // the validation of transactions with repeatable reads
 	parked        parked
 	timeouts      timeoutTracker
 	stats         counters
@@ -230,6 +231,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.dirty.init(c.cfg.Clock())
 	c.splits.init(c.cfg.Clock())
 	c.reads.Memory = readset.New(c.ids.counter.Load(), cfg.ReadMemory)
+	c.repeatable = repeatableReads{clock: c.cfg.Clock, aliases: c.aliases, validator: readset.NewValidator(cfg.ReadMemory)}
 	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)

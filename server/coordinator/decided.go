@@ -43,6 +43,8 @@ type decisionQuery struct {
 	// forRead is true if the query is the first part of an ext.CheckRead, which does
 	// the same check for the rows of a SELECT.
 	forRead bool
+	// statement is set if the rows count as read by a transaction with repeatable reads.
+	statement string
 }
 
 func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Head) *decisionQuery {
@@ -50,6 +52,7 @@ func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Hea
 	c.noteTables(m.ResourceID, m.LockKey, false /* writes */)
 	q := &decisionQuery{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, nil /* reply */), cursor: extension.Cursor}
 	q.XID = m.XID
+	q.statement = extension.Statement
 	q.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
 	return q
 }
@@ -84,6 +87,12 @@ func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head)
 	decided, held, err := q.check(ctx)
 	if err != nil {
 		return q.c.failedQuery(err)
+	}
+	if q.statement != "" && held == nil {
+		// If the application gives up because of this statement's answer, it may have combined that with an outdated read.
+		if invalid := q.c.repeatable.read(q, q.statement, 0 /* age */, &decided); !invalid.Permanent {
+			q.c.noteCheck(q.XID, ext.Conflict{Message: invalid.Reason})
+		}
 	}
 	return q.result(ctx, decided, held)
 }

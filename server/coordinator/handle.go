@@ -188,6 +188,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, businessKey),
 		},
 	}
+	b.repeatable = extension.Repeatable && c.tracksReads()
 	if extension.KeepAlive {
 		b.lease = new(from.lease())
 	}
@@ -212,6 +213,8 @@ type beginRequest struct {
 	qiao    bool
 	http    bool
 	checked bool // the client asks whether this node can compare the branches with its list of work at the commit
+	// repeatable is true if the client asks for repeatable reads, and this node can validate them.
+	repeatable bool
 	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
 	longTimeout ext.Millis
 	// lease is set if the client has promised to send keep-alives. The transaction
@@ -237,7 +240,10 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 		if b.lease != nil { // Start the lease only now, because the write may have taken a long time.
 			c.initiators.renew(result.XID, *b.lease)
 		}
-		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked}, Timeout: b.longTimeout}.Head())
+		if b.repeatable {
+			c.repeatable.begin(result.XID, b.event.Labels.Get(storage.LabelRetryOf))
+		}
+		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked, Validates: b.repeatable}, Timeout: b.longTimeout}.Head())
 		return
 	}
 	// Pass an empty Reply, so that a refusal is not reported as permanent: if the XID was in use, a retry gets a new
@@ -483,6 +489,7 @@ func (q *lockQueryRequest) try() {
 	if err == nil {
 		// Record the client as a possible writer now. A writer outside a global transaction sends no further request.
 		q.c.noteWriter(q.XID, q.lockKey)
+		q.c.repeatable.noteLockCheck(&q.lockRequest, 0 /* shared */, "" /* groups */)
 
 		// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until
 		// it has registered its branch.

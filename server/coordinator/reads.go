@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -151,30 +152,23 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	if err != nil {
 		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckRead of protocol/EXTENSIONS.md: %v", err)
 	}
+	if repeatable, _ := c.repeatable.status(m.XID); repeatable && !read.Repeatable && m.LockKey != "" {
+		return refusedQuery(protocol.ExceptionLockableCheckFailed, "%s", c.repeatable.refuseUnaware(m.XID, read.Query))
+	}
 	q.forRead = true
 	decided, held, err := q.check(ctx)
 	if err != nil {
 		return c.failedQuery(err)
 	}
-	provenFor := decided.CleanFor
-	var wholeFor time.Duration
-	if held == nil && len(read.From) > 0 {
-		rows, _ := q.rowKeys() // check has parsed the same keys.
-		wholeFor = c.splits.wholeFor(hashesOfRead(rows, q.Shared), read.From, c.cfg.Clock)
-		provenFor = min(provenFor, wholeFor)
-	}
-	clean := held == nil && (provenFor-assumedTransit).Microseconds() > read.AgeMicros
-	// The values are also accepted if an earlier reply has proved them committed, or
-	// if the query has locked its rows.
-	checked, err := c.noteRead(ctx, m, read, clean || read.Proven || read.Locked)
+	checked, err := c.noteRead(ctx, m, q, read, held == nil /* free */, &decided)
 	if err != nil {
 		return c.failedQuery(err)
 	}
-	checked.WholeForMicros = wholeFor.Microseconds()
 	result, head := q.result(ctx, decided, held)
-	if !read.Optional {
-		// The caller of an optional read continues after a conflict, so only other
-		// reads record theirs as a cause of failure.
+	switch {
+	case checked.Reason != "" && !checked.Permanent:
+		c.noteCheck(m.XID, ext.Conflict{Message: checked.Reason})
+	case !read.Optional: // The caller of an optional read continues after a conflict.
 		c.noteCheck(m.XID, ext.ParseConflict(head))
 	}
 	maps.Copy(head, checked.Head())
@@ -196,7 +190,7 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 		if len(table.Columns) > maxReadColumns {
 			return read, fmt.Errorf("a table has more than %d columns", maxReadColumns)
 		}
-		for _, row := range table.Rows {
+		for _, row := range slices.Concat(table.Rows, table.Originals) {
 			complete := len(row) == 1+len(table.Columns)
 			lockedKeyOnly := read.Locked && len(row) == 1
 			if !complete && !lockedKeyOnly {
@@ -207,22 +201,48 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 	return read, nil
 }
 
-// noteRead records the values of a read if they are known to be committed. It records nothing if the client should
-// first reserve the rows and read again; the result's QueueFor then says so.
-func (c *Coordinator) noteRead(ctx context.Context, m *protocol.GlobalLockQuery, read ext.CheckRead, committed bool) (checked ext.ReadChecked, _ error) {
+// noteRead records a read if the client is expected to accept it. It records nothing if the client should first reserve
+// the rows and read again; the result's QueueFor then says so. free is true if no other transaction holds the rows.
+func (c *Coordinator) noteRead(
+	ctx context.Context, m *protocol.GlobalLockQuery, q *decisionQuery, read ext.CheckRead, free bool, decided *ext.Decided,
+) (checked ext.ReadChecked, _ error) {
+	age := time.Duration(read.AgeMicros) * time.Microsecond
+	clean := free && decided.CleanFor-assumedTransit > age
+	if free && len(read.From) > 0 {
+		rows, _ := q.rowKeys() // check has parsed the same keys.
+		hashes := hashesOfRead(rows, q.Shared)
+		wholeFor := c.splits.wholeFor(hashes, read.From, c.cfg.Clock)
+		checked.WholeForMicros = wholeFor.Microseconds()
+		checked.MissesBranch = c.splits.missesBranch(hashes, c.resourcesOf(m), read.Branches, c.cfg.Clock().Add(-age-assumedTransit))
+		clean = clean && wholeFor-assumedTransit > age
+	}
+
 	caller, open, err := c.callerOf(ctx, m)
 	if !open { // A decided transaction cannot write any more, so its reads need not be recorded.
-		return ext.ReadChecked{Remembered: true}, err
+		checked.Remembered = true
+		return checked, err
 	}
-	c.reads.Lock()
 	if read.MayQueue {
+		caller.Contended = read.Repeatable && c.repeatable.contended(m.XID, read.Query)
+		c.reads.Lock()
 		checked.QueueFor = c.reads.QueueFor(caller, read)
+		c.reads.Unlock()
 	}
-	if committed && len(checked.QueueFor) == 0 {
+	if len(checked.QueueFor) > 0 {
+		return checked, nil
+	}
+	if read.Repeatable && free {
+		checked.Invalid = c.repeatable.read(q, read.Query, age, decided)
+		clean = clean && decided.CleanFor > age
+	}
+
+	// The values are also accepted if an earlier reply has proved them committed, or if the query has locked its rows.
+	if clean || read.Proven || read.Locked {
+		c.reads.Lock()
 		c.reads.Remember(caller, read, c.reads.turns.Get(turnOf(m)))
+		c.reads.Unlock()
 		checked.Remembered = true
 	}
-	c.reads.Unlock()
 	if _, open, err := c.callerOf(ctx, m); err == nil && !open {
 		// The transaction was decided in the meantime, so its cleanup may have missed this read.
 		c.forgetReads(m.XID)
@@ -240,9 +260,14 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckWrites of protocol/EXTENSIONS.md: %v", err)
 	}
 	caller := readset.Caller{Transaction: sequenceOf(m.XID), Resources: c.resourcesOf(m)}
+	repeatable, invalid := c.repeatable.status(m.XID)
+	caller.Repeatable = repeatable
 	c.reads.Lock()
 	stale := c.reads.CheckWrites(caller, writes)
 	c.reads.Unlock()
+	if invalid.Reason != "" && len(writes.Rows) > 0 { // Fail now, before the application does more work.
+		stale = &ext.StaleWrite{Invalid: invalid}
+	}
 	// Check the status after the writes. If the transaction is still undecided now, no decision can have discarded its
 	// reads before the check above.
 	_, open, err := c.callerOf(ctx, m)
@@ -252,6 +277,8 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	case !open:
 		c.forgetReads(m.XID)
 		return refusedQuery(protocol.ExceptionGlobalTransactionNotActive, "%s was decided before its branch could commit", m.XID)
+	case stale != nil && stale.Permanent:
+		return lockable(false), ext.OpCheckWrites.Confirm(stale.Head())
 	case stale != nil:
 		c.stats.conflicts.Add(1)
 		c.noteCheck(m.XID, ext.Conflict{Message: stale.Describe(m.ResourceID, writes.Rows)})
@@ -293,6 +320,9 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 	if c.sharesStore() || m.Type != protocol.TypeAT {
 		return false
 	}
+	if _, invalid := c.repeatable.status(m.XID); invalid.Reason != "" {
+		return true
+	}
 	transaction := sequenceOf(m.XID)
 	c.reads.Lock()
 	defer c.reads.Unlock()
@@ -327,6 +357,7 @@ func (c *Coordinator) failedCheck(xid string) ext.Conflict {
 }
 
 func (c *Coordinator) forgetReads(xid string) {
+	c.repeatable.end(xid)
 	transaction := sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()

@@ -32,7 +32,8 @@ const (
 // deadlock is detected. While the nodes disagree about the arbiter, writers conflict when they register.
 type reservation struct {
 	lockRequest
-	m *protocol.GlobalLockQuery
+	m         *protocol.GlobalLockQuery
+	extension ext.Reserve
 }
 
 func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
@@ -72,7 +73,7 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 }
 
 func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, extension ext.Reserve, reply Replier) {
-	r := &reservation{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, reply), m: m}
+	r := &reservation{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, reply), m: m, extension: extension}
 	r.Kind = lockqueue.Reservation
 	r.Holder = extension.Holder // the client's name for its local transaction
 	// A query's reservation is optional, so the queue may revoke it to resolve a deadlock.
@@ -121,6 +122,9 @@ func (r *reservation) check(ctx context.Context) {
 		if r.Revocable {
 			// The check for lost updates needs to know when a query got its turn.
 			r.c.noteTurn(r.m)
+		}
+		if r.extension.Wait.N == 0 && len(r.Shared) > 0 { // This is how a debit outside of global transactions checks its locks.
+			r.c.repeatable.noteLockCheck(&r.lockRequest, r.extension.Shared, r.extension.Groups)
 		}
 		r.grant()
 	}

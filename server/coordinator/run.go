@@ -152,6 +152,7 @@ func (l *lane) submit() error {
 		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
 		if commits(r.state, r.folded.next) {
 			c.splits.noteCommit(r.state, c.cfg.Clock)
+			c.repeatable.noteCommit(r.state)
 		}
 		for b := range releasedBranches(r.state, r.folded.next) {
 			c.noteWriter(l.xid, b.LockKey)
@@ -311,7 +312,7 @@ func (l *lane) fold() error {
 	*f = folded{decidedAt: l.c.nowMillis(), next: r.state, effects: f.effects[:0]}
 	machine := l.c.cfg.Current.Load()
 	for _, current := range r.calls {
-		t, err := r.stepper.Step(machine, f.next, f.decidedAt, current.event)
+		t, err := r.stepper.Step(machine, f.next, f.decidedAt, l.c.repeatable.validatedEvent(f.next, current))
 		if err != nil {
 			return err
 		}

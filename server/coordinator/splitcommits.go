@@ -3,8 +3,10 @@ package coordinator
 import (
 	"hash/maphash"
 	"math"
+	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -16,7 +18,57 @@ import (
 // An entry pairs a row that one branch has changed with a table that another branch has changed. The second branch is
 // known only by its table, because it may insert a row that the query would have found. An order that changes stock in one
 // branch and a wallet in another therefore disturbs only the queries that join these tables.
-type splitCommits struct{ releaseTimes }
+type splitCommits struct {
+	releaseTimes
+	// recent is a ring of the latest changes by such commits, and next is its write position. Both are guarded by mu.
+	recent []branchChange
+	next   int
+}
+
+// branchChange records that a branch has changed a row.
+type branchChange struct {
+	transaction, branch, resource, row uint64
+	committedAt                        time.Time
+}
+
+// noteBranch adds the changes of b to recent.
+func (c *splitCommits) noteBranch(transaction int64, b *storage.Branch, rows []uint64, now time.Time) {
+	if len(rows) == 0 || b.Status == protocol.BranchPhaseOneFailed {
+		return
+	}
+	resource := maphash.String(dirtySeed, b.ResourceID)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, row := range rows {
+		if c.next == len(c.recent) {
+			c.recent = append(c.recent, branchChange{})
+		}
+		c.recent[c.next] = branchChange{uint64(transaction), uint64(b.ID), resource, row, now}
+		c.next = (c.next + 1) % releasesPerGeneration
+	}
+}
+
+// missesBranch computes ext.ReadChecked.MissesBranch for a snapshot that has the undo records seen.
+func (c *splitCommits) missesBranch(rows []uint64, resources []string, seen [][2]uint64, began time.Time) bool {
+	if len(seen) == 0 {
+		return false
+	}
+	ids := map[uint64]bool{} // Transactions and branches get their ids from one sequence.
+	for _, pair := range seen {
+		ids[pair[0]] = true
+		ids[pair[1]] = true
+	}
+	slices.Sort(rows)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.ContainsFunc(c.recent, func(change branchChange) bool {
+		if change.committedAt.Before(began) || !ids[change.transaction] || ids[change.branch] {
+			return false
+		}
+		_, wasRead := slices.BinarySearch(rows, change.row)
+		return wasRead && slices.ContainsFunc(resources, func(id string) bool { return maphash.String(dirtySeed, id) == change.resource })
+	})
+}
 
 // noteCommit must be called before the commit of s releases its rows.
 func (c *splitCommits) noteCommit(s *storage.State, clock func() time.Time) {
@@ -42,6 +94,7 @@ func (c *splitCommits) noteCommit(s *storage.State, clock func() time.Time) {
 	rows, pairs := make([]uint64, 0, 16), make([]uint64, 0, 64)
 	for i := range s.Branches {
 		rows = appendChangedRows(rows[:0], &s.Branches[i])
+		c.noteBranch(s.Global.ID, &s.Branches[i], rows, clock())
 		for table, writer := range writers {
 			if writer == i {
 				continue

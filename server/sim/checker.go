@@ -80,6 +80,8 @@ type clientView struct {
 	// keepAlives holds the last keep-alive at each node. lapsed is true if a keep-alive has arrived too late.
 	keepAlives map[*node]lastKeepAlive
 	lapsed     bool
+	// repeatableReads lists the accepted queries of a transaction with repeatable reads.
+	repeatableReads []*loadAndSave
 }
 
 // record holds the durable state and history of one transaction.
@@ -258,6 +260,9 @@ func (t *checker) recordDecision(r *record, b *storage.Batch) {
 	}
 	r.decision = current
 	r.everDurable[current] = true
+	if current == commit {
+		t.checkRepeatable(r)
+	}
 	overdue := b.At >= r.state.Global.Deadline()
 	switch {
 	case current == commit && r.givenUp:

@@ -31,6 +31,8 @@ type database struct {
 	locked map[int]bool
 	// statements lists the running statements that are modeled by type statement.
 	statements []*statement
+	// history lists all local commits in order.
+	history []localCommit
 }
 
 // undoRecord is one undo record, with the row's values before and after the branch.
@@ -205,6 +207,7 @@ func (d *database) commitLocally(row int, before, delta, branchID int64, byAmoun
 	d.checkPending(row, delta, branchID, byAmount)
 	d.undo[branchID] = undoRecord{row: row, before: before, after: before + delta, byAmount: byAmount}
 	d.rows[row] = before + delta
+	d.history = append(d.history, localCommit{row, branchID})
 	d.w.logf("%s: branch %d: row %d from %d to %d", d.name, branchID, row, before, before+delta)
 	return true
 }

@@ -34,16 +34,34 @@ type loadAndSave struct {
 	// queued is true once the application has asked for a reservation of the row, a
 	// turn in the coordinator's lock queue.
 	queued bool
+	// onlyLoads is true if no save follows.
+	onlyLoads bool
 
 	// value is the result of the query, which ran at readAt. pending lists the branches that had an undo record for the
 	// row at that time.
 	value   int64
 	readAt  time.Duration
 	pending []int64
+	// seen is the length of the database's history at that time.
+	seen int
 }
 
 func (d *database) loadAndSave(xid string, row int, delta int64, done func(bool)) {
-	(&loadAndSave{d: d, xid: xid, row: row, delta: delta, done: done, requestsLeft: 40}).load()
+	save := &loadAndSave{d: d, xid: xid, row: row, delta: delta, done: done, requestsLeft: 40}
+	if !d.w.isRepeatable(xid) {
+		save.load()
+		return
+	}
+	// First read a row that only the validation at the commit protects.
+	check := &loadAndSave{d: d, xid: xid, row: d.w.rng.IntN(d.w.plan.Rows), onlyLoads: true, requestsLeft: 40}
+	check.done = func(ok bool) {
+		if ok {
+			save.load()
+		} else {
+			done(false)
+		}
+	}
+	check.load()
 }
 
 // fingerprint stands in for the hash of a key or value. The result is never 0.
@@ -97,6 +115,7 @@ func (s *loadAndSave) load() {
 	d := s.d
 	s.value = d.rows[s.row]
 	s.readAt = d.w.now
+	s.seen = len(d.history)
 	s.pending = slices.DeleteFunc(slices.Sorted(maps.Keys(d.undo)), func(id int64) bool { return d.undo[id].row != s.row })
 	s.checkRead(0 /* cursor */, false /* proven */)
 }
@@ -112,7 +131,8 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 	w := s.d.w
 	read := ext.CheckRead{
 		Query: "SELECT balance", AgeMicros: (w.now - s.readAt).Microseconds(), MayQueue: !s.queued && cursor == 0, Queued: s.queued, Proven: proven,
-		Tables: []ext.TableRead{{Table: "account", Columns: []string{"balance"}, Rows: [][]uint64{{fingerprint(int64(s.row)), fingerprint(s.value)}}}},
+		Repeatable: w.isRepeatable(s.xid),
+		Tables:     []ext.TableRead{{Table: "account", Columns: []string{"balance"}, Rows: [][]uint64{{fingerprint(int64(s.row)), fingerprint(s.value)}}}},
 	}
 	s.query(read, ext.OpCheckRead.Confirm(ext.CheckDecided{Cursor: cursor}.Head()), func(free bool, head ext.Head) {
 		decided := ext.ParseDecided(head)
@@ -122,6 +142,9 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 		checked := ext.ParseReadChecked(head)
 		switch {
 		case !ext.OpCheckRead.Confirmed(head), ext.ParseConflict(head).Deadlock != "":
+			s.done(false)
+		case checked.Reason != "":
+			w.reach("a query finds an earlier read outdated")
 			s.done(false)
 		case len(checked.QueueFor) > 0: // The coordinator expects a save, and asks the reader to queue and read again.
 			w.reach("a reader queues")
@@ -136,6 +159,9 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 			s.checkRead(cursor, true /* proven */)
 		default:
 			s.verifyCommitted()
+			if view := w.checker.clientViewOf(s.xid); read.Repeatable && w.clockJumpedAt < s.readAt {
+				view.repeatableReads = append(view.repeatableReads, s)
+			}
 			s.later(time.Second, s.save)
 		}
 	})
@@ -166,6 +192,10 @@ func (s *loadAndSave) verifyCommitted() {
 // save locks the row and registers the branch. If the transaction has recorded reads, the write is checked against them
 // before the local commit.
 func (s *loadAndSave) save() {
+	if s.onlyLoads {
+		s.done(true)
+		return
+	}
 	d := s.d
 	if d.locked[s.row] {
 		s.done(false)

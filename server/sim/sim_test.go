@@ -76,7 +76,8 @@ func TestReceipts(t *testing.T) {
 
 func TestReads(t *testing.T) {
 	testOption(t, Options{Reads: true}, "a loaded row is saved", "a reader queues", "a query runs again",
-		"a stale overwrite is refused", "an overwrite is refused because the reads are lost")
+		"a stale overwrite is refused", "an overwrite is refused because the reads are lost",
+		"a repeatable read commits", "a query finds an earlier read outdated")
 }
 
 func TestKeepAlives(t *testing.T) {

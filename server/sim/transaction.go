@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
@@ -20,6 +21,8 @@ type transaction struct {
 	steps []step
 	// parallel is true if the client calls all services concurrently.
 	parallel bool
+	// repeatable is true if the client has asked for repeatable reads.
+	repeatable bool
 	// wants is the decision that the client requests if all steps succeed. undecided means that the client dies before
 	// it requests one.
 	wants decision
@@ -87,7 +90,8 @@ func (t *transaction) begin() {
 	if t.keepsAlive() {
 		m.TimeoutMillis += int32(2 * ext.GoneAfter.Milliseconds())
 	}
-	head := ext.Begin{KeepAlive: t.keepsAlive()}.Head()
+	t.repeatable = t.hasRepeatableReads()
+	head := ext.Begin{KeepAlive: t.keepsAlive(), Repeatable: t.repeatable}.Head()
 	t.w.call(call{request: request{from: t.caller(), message: m, head: head}, tries: 3}, func(answer protocol.Message) {
 		r, _ := answer.(*protocol.GlobalBeginResult)
 		if r == nil || r.Code != protocol.ResultSuccess {
@@ -224,6 +228,10 @@ func (t *transaction) requestDecision(m protocol.Message, d decision) {
 	c := call{request: request{from: t.caller(), message: m}, tries: 3}
 	if k := t.view; k != nil && d == commit {
 		c.head = ext.Commit{Receipt: &k.receipt, Checked: k.checked}.Head()
+	}
+	if t.repeatable && d == commit {
+		t.w.checker.recordRequest(t.xid, rollback) // Such a request allows both decisions.
+		c.head = ext.Commit{Receipt: &ext.Receipt{Transaction: xid.ID(t.xid)}, Checked: true, Repeatable: true}.Head()
 	}
 	first := c
 	first.onFirstAttempt = func(m protocol.Message, head map[string]string) { t.w.checker.checkPresumedAbort(t.xid, m, head) }

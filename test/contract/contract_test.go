@@ -54,7 +54,7 @@ type guarantee struct {
 	scenarios []scenario
 }
 
-var guarantees = []guarantee{atomicity, hazards, locks, reads, saves}
+var guarantees = []guarantee{atomicity, hazards, locks, reads, saves, repeatableReads}
 
 // scenario tests one statement of the manual.
 type scenario struct {
@@ -119,7 +119,7 @@ func selectCombinations(t *testing.T, gaps gapList) []combination {
 	if !*allPairs {
 		return cover(eachValue(), *seed)
 	}
-	chosen := cover(slices.Concat(eachPair(), formerFaults), *seed)
+	chosen := cover(slices.Concat(eachPair(), formerFaults, repeatableCombinations()), *seed)
 	var unvisited []pattern // a gap that no combination visits could close unnoticed
 	for _, g := range gaps {
 		for _, p := range g.Where {

@@ -123,6 +123,12 @@
   sometimes: [write-after-commit, guarded-*, lock*, dirty-read-*, half-a-transfer, stale-*, relative-update, save-*, compare-and-set, busy-row]
   failure: ^refused.*global lock conflict
 
+- case: SQL, Redis or Seata's server, and calls to Java, which are refused with `ErrCannotValidate`
+  reason: These coordinators do not remember reads, and Java does not report them.
+  where: [{caller: [Go], coordinator: *locking}, {caller: [Go], callee: [Java]}]
+  fails: [repeatable-*]
+  failure: ^refused.*repeatable reads cannot be validated
+
 # Databases
 
 - case: as many waiting writers as `SetMaxOpenConns` allows, of which some fail
@@ -177,15 +183,15 @@
   reason: Seata's client protects only SELECT … FOR UPDATE.
   where: [{callee: [Java]}]
   fails: [dirty-read-*, half-a-transfer]
-  sometimes: [dirty-read-from-snapshot, shop-audits]
-  failure: the query returned
+  sometimes: [dirty-read-from-snapshot, shop-audits, hermitage-G1*, hermitage-OTV]
+  failure: the query returned|the anomaly has occurred
 
 - case: Java code that loads a row and saves it
   reason: Neither Seata's client nor the starter compares a saved row with the loaded row.
   where: [{callee: [Java]}]
   fails: [stale-*]
-  sometimes: [busy-row, shop-saves]
-  failure: the database has 1\d\d|both transactions have committed|the books are off
+  sometimes: [busy-row, shop-saves, hermitage-P4]
+  failure: the anomaly has occurred|the database has 1\d\d|both transactions have committed|the books are off
 
 - case: a Java write on a thread without the XID
   reason: Java has no strict mode.
@@ -210,8 +216,8 @@
 - case: &java-locks a row that Java has only read with `FOR UPDATE`, which is free when the local transaction ends
   reason: Seata's client waits for the row's global lock, but does not take it.
   where: [{callee: [Java]}]
-  fails: [locking-read]
-  failure: the database has 70
+  fails: [locking-read, locked-limit]
+  failure: the database has (70|2,)
 
 - case: *java-locks
   reason: The same holds for the caller's rows.

@@ -159,7 +159,7 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 		err = i.action.Try(ctx, tccHandlers{c.Args[0].(string), c.Args[1].(string), c.Args[2].(string)})
 	case opGlobal:
 		timeout := time.Duration(c.TimeoutMillis) * time.Millisecond
-		err = i.app.RunWith(ctx, qiao.Options{Name: c.Name, Timeout: timeout, Retries: c.Retries}, block)
+		err = i.app.RunWith(ctx, qiao.Options{Name: c.Name, Timeout: timeout, Retries: c.Retries, RepeatableRead: c.Repeatable}, block)
 	case opLocal, opReadOnly:
 		err = i.inLocalTransaction(ctx, &sql.TxOptions{ReadOnly: c.Op == opReadOnly})
 	case opLoseContext:

@@ -23,6 +23,7 @@ type command struct {
 	Name          string `json:"name,omitempty"`
 	TimeoutMillis int64  `json:"timeoutMillis,omitempty"`
 	Retries       int    `json:"retries,omitempty"`
+	Repeatable    bool   `json:"repeatable,omitempty"` // only in Go
 }
 
 type operation string
@@ -81,7 +82,7 @@ var errDeclined = errors.New("declined")
 
 var errorKinds = map[string]error{
 	"declined": errDeclined, "conflict": tm.ErrLockConflict, "mismatch": tm.ErrMismatch,
-	"unknown": tm.ErrOutcomeUnknown, "heuristic": tm.ErrHeuristic,
+	"unknown": tm.ErrOutcomeUnknown, "heuristic": tm.ErrHeuristic, "cannot-validate": tm.ErrCannotValidate,
 }
 
 // remoteError is an error that occurred in a service. It matches the errorKinds that the original matches.

@@ -21,7 +21,7 @@ const (
 	countBargains = "SELECT count(*) FROM product WHERE shelf = ? AND price < 100"
 )
 
-var reads = guarantee{"Queries return committed values", []scenario{
+var reads = guarantee{"Queries return committed values", append(hermitageByDefault(), []scenario{
 	rolledBackRead("dirty-read-by-key", committedValues, 1, cutPrice, loadPrice),
 	rolledBackRead("dirty-read-of-list", committedValues, 3, cutPrice, listPrices),
 	rolledBackRead("dirty-read-of-join", committedValues, 1, cutPrice, "SELECT b.price FROM product a JOIN product b ON b.code = a.id WHERE a.id = ?"),
@@ -47,7 +47,8 @@ var reads = guarantee{"Queries return committed values", []scenario{
 	{name: "read-outside", states: isolation, run: queryOutsideSeesCommittedValues},
 	{name: "allow-dirty", states: "reads.md#read-without-protection", only: goCallee, run: allowDirtyDoesNotWait},
 	{name: "shop-audits", states: isolation, run: checkAudits},
-}}
+	{name: "locked-limit", states: "reads.md#enforce-a-limit", run: lockedParentKeepsALimit},
+}...)}
 
 // startReader runs a query about the product in a new transaction, which commits as soon as the query has returned.
 func (r *run) startReader(url, query string) (result func() (int64, error)) {
@@ -172,4 +173,24 @@ func allowDirtyDoesNotWait(r *run) {
 	var price atomic.Int64
 	r.must(r.begin().call(r.reading(within(opAllowDirty, querying(&price, loadPrice, r.id)))))
 	r.expectRead(price.Load(), 100, 70)
+}
+
+// lockedParentKeepsALimit follows the manual's recipe for a shelf with one place. One transaction frees the place and rolls
+// back, while another tries to take it.
+func lockedParentKeepsALimit(r *run) {
+	const countOthers = "SELECT count(*) FROM product WHERE shelf = ? AND id <> shelf"
+	r.addProducts(r.stockDB, 1, 2)
+	lockParent := querying(new(atomic.Int64), loadPrice+" FOR UPDATE", r.id)
+	takeIfFree := func(s *session) error {
+		if taken, err := s.query(countOthers, r.id); err != nil || taken > 0 {
+			return err
+		}
+		return s.exec("INSERT INTO product (id, code, shelf) VALUES (?, ?, ?)", r.id+2, r.id+2, r.id)
+	}
+	cancellation, booking := r.begin(), r.begin()
+	r.must(cancellation.call(r.writing(inOrder(lockParent, executing(deleteProduct, r.id+1)))))
+	booked := r.start(func() error { return booking.end(booking.call(r.writing(inOrder(lockParent, takeIfFree)))) })
+	cancellation.rollBack()
+	r.must(booked())
+	r.expectStored(r.stockDB, countOthers, 1)
 }

@@ -19,6 +19,8 @@ type request struct {
 	*session
 	system *system
 	done   chan struct{}
+	// repeatable makes transact ask for repeatable reads.
+	repeatable bool
 }
 
 // sendRequest sends a request to a caller, and returns when its handler has started. The handler runs until close.
@@ -104,7 +106,7 @@ func (r *request) transact(name string, retries int, fn func() error) error {
 		fnErr = fn()
 		return fnErr
 	}
-	begin := command{Op: opGlobal, Name: name, TimeoutMillis: orderTimeout.Milliseconds(), Retries: retries}
+	begin := command{Op: opGlobal, Name: name, TimeoutMillis: orderTimeout.Milliseconds(), Retries: retries, Repeatable: r.repeatable}
 	err := r.block(begin, attempt)
 	for ; r.system.caller == inJava && retries > 0; retries-- {
 		if !errors.Is(fnErr, tm.ErrLockConflict) && !errors.Is(err, tm.ErrMismatch) {

@@ -37,6 +37,8 @@ type run struct {
 	awaitEvent func()
 	// headStart is how long a command runs before start assumes that it is blocked.
 	headStart time.Duration
+	// repeatable makes begin ask for repeatable reads.
+	repeatable bool
 
 	background sync.WaitGroup
 	cleanups   []func()
@@ -173,7 +175,7 @@ func (r *run) begin() *transaction { return r.beginAt(r.initiator, longTimeout) 
 
 func (r *run) beginAt(caller *process, timeout time.Duration) *transaction {
 	request := r.newRequestTo(caller)
-	r.must(request.do(command{Op: opGlobal, Name: fmt.Sprint("scenario-", r.id), TimeoutMillis: timeout.Milliseconds()}))
+	r.must(request.do(command{Op: opGlobal, Name: fmt.Sprint("scenario-", r.id), TimeoutMillis: timeout.Milliseconds(), Repeatable: r.repeatable}))
 	tx := &transaction{request: request, run: r, xid: request.xid}
 	r.cleanups = append(r.cleanups, func() {
 		if !tx.ended {

@@ -70,14 +70,14 @@ func TestAListOfTheNewestRowsDoesNotStarve(t *testing.T) {
 	})
 }
 
-func TestASnapshotShowsNoHalfTransferWithoutAWarning(t *testing.T) {
+func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 	const (
 		debit  = "UPDATE account SET n = n - 30 WHERE id = 1"
 		credit = "UPDATE account SET n = n + 30 WHERE id = 2"
 		list   = "SELECT n FROM account WHERE id <= 2 ORDER BY id"
 	)
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		b.usePreset2(t)
 		ctx, end := b.begin(t)
 		defer end()
 		before := b.snapshot(ctx, t, true)
@@ -86,13 +86,16 @@ func TestASnapshotShowsNoHalfTransferWithoutAWarning(t *testing.T) {
 		between := b.snapshot(ctx, t, true)
 		defer between.Rollback()
 		run(xid.NewContext(t.Context(), transfer.XID()), t, b.usual, credit)
+		after := b.snapshot(ctx, t, true)
+		defer after.Rollback()
 		require.NoError(t, transfer.Commit(t.Context()))
 
 		assert.Equal(t, "100 200", resultOf(before.QueryContext(ctx, list)))
+		assert.Equal(t, "70 230", resultOf(after.QueryContext(ctx, list)))
 		if got := resultOf(between.QueryContext(ctx, list)); b.driver == "mysql" {
 			assert.Equal(t, "70 230", got)
 		} else {
-			assert.Contains(t, fmt.Sprint(w.take()), "half of a transaction")
+			assert.Contains(t, got, "run it again")
 		}
 	})
 }

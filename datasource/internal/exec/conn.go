@@ -170,13 +170,13 @@ func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call st
 	call.LocksReads, err = c.mustLockReads(ctx, scope, r.Parsed)
 	if call.LocksReads && c.source.PresetReads {
 		// presetCanProtect takes mustLockReads's error as the obstacle, and may turn it into a warning.
-		call.LocksReads, err = c.presetCanProtect(ctx, r, err)
+		call.LocksReads, err = c.presetCanProtect(ctx, scope, r, err)
 	}
 	if err != nil {
 		return call, calls, strategy.ExplainRead(c.dialect, err)
 	}
 	if call.LocksReads && c.source.PresetReads {
-		if err := c.choosePresetRead(ctx, &call); err != nil {
+		if err := c.choosePresetRead(ctx, scope, &call); err != nil {
 			return call, calls, err
 		}
 	}

@@ -14,11 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
 
 // errorDocEntries maps the errors that statements can return to their entries in the manual's error reference.
 var errorDocEntries = errdoc.Table{
+	{Sentinel: protocol.ErrCannotValidate, Entry: errdoc.CannotValidate},
 	{Sentinel: rm.ErrDeadlock, Entry: errdoc.Deadlock},
 	{Sentinel: rm.ErrLockConflict, Entry: errdoc.LockConflict},
 	{Sentinel: rm.ErrNotActive, Entry: errdoc.NotActive},

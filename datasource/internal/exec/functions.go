@@ -75,7 +75,9 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 		return Result{}, refusal
 	}
 	if call.LocksReads {
-		t.conn.warnUnprotected(ctx, call.Request, refusal)
+		if err := t.conn.admitUnprotected(ctx, t.state.Scope(), call.Request, refusal); err != nil {
+			return Result{}, err
+		}
 	}
 
 	t.state.Use() // From now on, AT must not restart the transaction.

@@ -44,13 +44,19 @@ func (c *Conn) mustLockReads(ctx context.Context, scope Scope, st *sqlparse.Stat
 	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
 	}
-	if st.Reads == nil || scope.XID == "" { // Reads is set only under LockReads.
+	if scope.XID == "" {
 		return false, nil
 	}
 	if sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) { // Bookkeeping is the SDK's own SQL.
 		return false, nil
 	}
 	if c.tx != nil && (c.tx.allowsDirty || c.tx.state.Failed()) {
+		return false, nil
+	}
+	if scope.Repeatable() && !c.source.LockReads {
+		return false, errReadsNotChecked
+	}
+	if st.Reads == nil { // Reads is set only under LockReads.
 		return false, nil
 	}
 

@@ -47,7 +47,7 @@ var (
 // presetCanProtect reports whether a preset can protect a query for which mustLockReads has returned true. obstacle is the error from
 // mustLockReads. If the query's text or arguments rule out the protection, presetCanProtect logs a warning and returns false. It
 // returns unrelated errors to the caller.
-func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) (bool, error) {
+func (c *Conn) presetCanProtect(ctx context.Context, scope Scope, r Request, obstacle error) (bool, error) {
 	if obstacle != nil {
 		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax) || errors.Is(obstacle, sidepool.ErrUnavailable)
 		if !preventsLocks {
@@ -64,10 +64,7 @@ func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) 
 	}
 
 	// Warn also if only a part of the query is left unprotected.
-	if reason := cmp.Or(obstacle, r.Parsed.Reads.Omitted); reason != nil {
-		c.warnUnprotected(ctx, r, reason)
-	}
-	return obstacle == nil, nil
+	return obstacle == nil, c.admitUnprotected(ctx, scope, r, cmp.Or(obstacle, r.Parsed.Reads.Omitted))
 }
 
 // choosePresetRead decides whether the queries of a statement are checked (preset 2)
@@ -77,7 +74,7 @@ func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) 
 // A query may run twice if it takes no locks, has no side effects and is not random.
 // It is checked if the coordinator supports that, and if it is a plain SELECT
 // without locks or side effects.
-func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err error) {
+func (c *Conn) choosePresetRead(ctx context.Context, scope Scope, call *strategy.Call) (err error) {
 	st := call.Request.Parsed
 	effects := c.effectsOf(ctx, st.Calls)
 	harmless := st.Reads.Lock == "" && !st.ChangesSession && !effects.SideEffects
@@ -85,7 +82,7 @@ func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err e
 	call.TracksReads, err = c.tracksReads(ctx)
 	call.Plain = harmless && st.Kind == sqlparse.Read && !st.NestedLock
 	call.ChecksReads = call.TracksReads && call.Plain
-	if call.ChecksReads && st.Reads.CountsAllRows() { // a check would wait for every writer of the table
+	if call.ChecksReads && st.Reads.CountsAllRows() && !scope.Repeatable() { // a check would wait for every writer of the table
 		call.LocksReads = false
 	}
 	return err
@@ -240,6 +237,9 @@ func (s *statement) afterObstacle(a *attempt.Attempt, call strategy.Call, p *pre
 
 // runUnprotected runs the statement without protecting its reads, and logs a warning if it succeeds.
 func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) error {
+	if s.tx.state.Scope().Repeatable() && !errors.Is(p.obstacle, rm.ErrNotActive) {
+		return cannotValidate(call.Request, p.obstacle)
+	}
 	call.LocksReads = false
 	s.step = strategy.NewStep(s.tx.strategyEnv(a), call)
 	if err := s.planAndRun(ctx); err != nil {
@@ -266,10 +266,7 @@ func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, cal
 	}
 	s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, false /* member */)
 	s.tx.conn.source.oversizedQueries.update(s.step.Statement.Reads.Summary, p.query.Long)
-	if p.query.Gap != nil { // The result was accepted, but could be checked only in part.
-		s.tx.conn.warnUnprotected(ctx, call.Request, p.query.Gap)
-	}
-	return nil, nil
+	return nil, s.tx.conn.admitUnprotected(ctx, s.tx.state.Scope(), call.Request, p.query.Gap)
 }
 
 // lockIfPossible runs the statement's queries with global locks on their rows; see Step.LockReads. It returns an
@@ -304,8 +301,8 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	if obstacle != nil || err != nil {
 		return obstacle, err
 	}
-	if s.step.ReadGap != nil {
-		t.conn.warnUnprotected(ctx, call.Request, s.step.ReadGap)
+	if err := t.conn.admitUnprotected(ctx, t.state.Scope(), call.Request, s.step.ReadGap); err != nil {
+		return nil, err
 	}
 	if t.conn.source.CommittedReads && s.step.Statement.Reads.Lock != "" {
 		return nil, t.answers.SupersedeReads(ctx, s.step, call)

@@ -19,7 +19,8 @@ import (
 // must be respected, and otherwise the unprotected zero Scope.
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
-		global := Scope{XID: x, Caller: inflight.ScopeOf(ctx), Tolerant: xid.EnclosingSaga(ctx) != "", Timeout: inflight.CallerTimeoutOf(ctx)}
+		global := Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
+		global.Tolerant = xid.EnclosingSaga(ctx) != "" && !global.Repeatable()
 		if global.Tolerant && s.detectsDeadlocks() {
 			global.LongWait = s.SagaWait
 		}

@@ -71,7 +71,9 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 	r.Parsed = whole
 	if !protected {
 		for _, query := range presetQueries {
-			c.warnUnprotected(ctx, query, errSeveralQueries)
+			if err := c.admitUnprotected(ctx, scope, query, errSeveralQueries); err != nil {
+				return nil, err
+			}
 		}
 		return []Request{r}, nil
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -275,7 +276,7 @@ func (t *Tx) recordError(err error, changed bool) {
 	class := t.conn.dialect.Classify(err)
 	harmless := class.Is(dialect.StatementOnly) || isInvalidStatement(err)
 	if !harmless && class == 0 { // the dialect does not know the error, so it may come from AT itself
-		harmless = plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err)
+		harmless = plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || errors.Is(err, protocol.ErrCannotValidate) || retry.IsHarmless(err)
 	}
 	// After Abort, a rollback to a savepoint can repair the transaction. After Doom,
 	// it can only be rolled back as a whole.

@@ -81,6 +81,7 @@ func (l *Ledger) AddCall(c *Call, header *ext.Call) {
 	l.calls = append(l.calls, c)
 
 	header.Checked = l.config.Checked
+	header.Repeatable = l.config.Repeatable
 	header.Retry = l.config.Retry
 	header.Trail = l.config.Trail
 	if l.config.UsesReceipts() {

@@ -54,6 +54,10 @@ type Caller struct {
 	Name string
 	// RetryOf is the earlier transaction that this one retries, or 0.
 	RetryOf int64
+	// Repeatable is true if the transaction has repeatable reads. Relative changes then count as overwrites.
+	Repeatable bool
+	// Contended is the result of Validator.Contended for the caller's query.
+	Contended bool
 	// Resources lists the resource ids of the database: first the id that the caller
 	// uses, and then its aliases, the ids under which other clients know the same
 	// database. It must not be empty.
@@ -71,6 +75,7 @@ type transaction struct {
 	// found no row. It is used to detect that another transaction has since inserted a row with such a key.
 	lookups  map[rowKey]lookup
 	branches map[int64]*branchUndo
+	setEdits map[string]setEdit
 }
 
 // lookup is the result of a query's search for one key.
@@ -113,6 +118,8 @@ type column struct {
 	// refused means that an overwrite of the row was refused. The application then knows that it must load the row
 	// again, so the next read does not set sawOtherValue.
 	refused bool
+	// original means that value is from ext.TableRead.Originals. It holds until the next read or write of the row.
+	original bool
 }
 
 // New returns an empty Memory that uses about maxBytes at most. now is the coordinator's current sequence number.
@@ -166,6 +173,15 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 			}
 			m.grow(t, r.observe(table.Columns, values[1:]))
 		}
+		for _, values := range table.Originals {
+			key, r := findByAlias(t.rows, c, values[0])
+			if r == nil {
+				r = &row{query: read.Query, readAfter: readAfter, saved: true}
+				t.rows[key] = r
+				m.grow(t, rowBytes)
+			}
+			m.grow(t, r.noteOriginal(table.Columns, values[1:]))
+		}
 		for _, pair := range table.Lookups {
 			keyFingerprint, rowFingerprint := pair[0], pair[1]
 			key, earlier := findByAlias(t.lookups, c, keyFingerprint)
@@ -186,7 +202,10 @@ func (m *Memory) getOrCreate(number int64) *transaction {
 	m.writers.allocate()
 	t := m.transactions[number]
 	if t == nil {
-		t = &transaction{tables: map[string]bool{}, rows: map[rowKey]*row{}, lookups: map[rowKey]lookup{}, branches: map[int64]*branchUndo{}}
+		t = &transaction{
+			tables: map[string]bool{}, rows: map[rowKey]*row{}, lookups: map[rowKey]lookup{},
+			branches: map[int64]*branchUndo{}, setEdits: map[string]setEdit{},
+		}
 		m.transactions[number] = t
 		m.grow(t, transactionBytes)
 	}
@@ -227,9 +246,24 @@ func (r *row) observe(names []string, values []uint64) (added int) {
 		// The flag is set when this read differs from the remembered value, and then
 		// stays set. The first read of a column, and the first read after a refused
 		// overwrite, clear it.
-		c.sawOtherValue = known && !c.refused && (c.sawOtherValue || c.value != values[i])
+		c.sawOtherValue = known && !c.refused && !c.original && (c.sawOtherValue || c.value != values[i])
 		c.value = values[i]
 		c.refused = false
+		c.original = false
+	}
+	return added
+}
+
+// noteOriginal is like observe for ext.TableRead.Originals, but never replaces a value that a query has returned.
+func (r *row) noteOriginal(names []string, values []uint64) (added int) {
+	for i, value := range values {
+		switch c := r.column(names[i]); {
+		case c == nil:
+			r.columns = append(r.columns, column{name: names[i], value: value, original: true})
+			added += columnBytes + len(names[i])
+		case c.original:
+			c.value = value
+		}
 	}
 	return added
 }

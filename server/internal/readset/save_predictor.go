@@ -56,7 +56,7 @@ type refusal struct {
 
 // QueueFor returns the fingerprints (hashes of the primary keys) of the rows that
 // the caller should reserve before it runs its query again. These are the rows that
-// it is likely to overwrite.
+// it is likely to overwrite, or all rows if c.Contended is set.
 func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	var known map[rowKey]*row
 	if t := m.transactions[c.Transaction]; t != nil {
@@ -73,7 +73,7 @@ func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 				// Pass the refusal on to the next retry, in case this attempt fails on another row.
 				m.predictor.noteRefusal(c.Transaction, key)
 				rows = append(rows, key.fingerprint)
-			} else if m.predictor.expectsSave(countKeysOf(key, read.Query, c.Name)) {
+			} else if c.Contended || m.predictor.expectsSave(countKeysOf(key, read.Query, c.Name)) {
 				rows = append(rows, key.fingerprint)
 			}
 		}

@@ -27,6 +27,7 @@ type branchUndo struct {
 	// accepted holds the idempotency keys of the branch's successful checks, so that
 	// a retried request is not applied twice.
 	accepted []string
+	reverted bool
 }
 
 // CheckWrites checks a branch's writes against the transaction's reads, and returns the first write that could lose an
@@ -94,6 +95,7 @@ func (m *Memory) Revert(transaction, branch int64) {
 		r.columns = columns
 	}
 	maps.Copy(t.lookups, t.branches[branch].lookups)
+	t.branches[branch].reverted = true
 	delete(t.branches, branch)
 }
 
@@ -129,15 +131,25 @@ func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 	if stale := k.checkLookups(w, r); stale != nil {
 		return stale
 	}
+	if stale := k.checkSetEdit(w, r != nil); stale != nil {
+		return stale
+	}
 	if r == nil { // The transaction has not read this row.
 		return nil
+	}
+	if k.caller.Repeatable && len(w.KeysBefore) > 0 {
+		// This notices writers that the Validator cannot see, and teaches the predictor to queue check-then-debit code.
+		for i := range w.Columns {
+			w.Columns[i].Overwrites = true
+		}
 	}
 	othersWrote := k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), r.readAfter)
 	stale := r.staleColumn(w, othersWrote)
 	r.apply(w)
 	// Count the row's first overwrite, to predict which readers should queue for the
 	// row in future.
-	if w.Overwrites() && !r.saved {
+	overwrites := stale != "" || slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool { return c.Overwrites })
+	if overwrites && !r.saved {
 		r.saved = true
 		k.predictor.noteSave(r.countKeys)
 	}
@@ -162,7 +174,7 @@ func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 		}
 	}
 	overwritesUnread := slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool {
-		return c.Overwrites && (r == nil || r.column(c.Name) == nil)
+		return c.Overwrites && (r == nil || r.column(c.Name) == nil || r.column(c.Name).original)
 	})
 	for _, fingerprint := range w.KeysBefore {
 		_, l := findByAlias(k.tx.lookups, k.caller, fingerprint)
@@ -189,7 +201,7 @@ func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 	})
 	for _, c := range w.Columns {
 		read := r.column(c.Name)
-		if !c.Overwrites || read == nil || read.locked {
+		if read == nil || read.locked || !c.Replaces(read.value) {
 			continue
 		}
 		changedSinceRead := read.value != c.Before
@@ -220,6 +232,7 @@ func (r *row) apply(w ext.RowWrite) {
 		r.columns = nil
 		return
 	}
+	r.columns = slices.DeleteFunc(r.columns, func(c column) bool { return c.original })
 	for _, c := range w.Columns {
 		read := r.column(c.Name)
 		if read == nil {

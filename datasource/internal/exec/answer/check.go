@@ -192,6 +192,8 @@ func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
 func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
+	case a.repeatable():
+		return a.wrongAnswerError(w, &rm.LockConflict{Message: "another transaction has changed a row that the statement has left unchanged"})
 	case result == answerUnknown && !metHolder, a.hasCleanSnapshot(ctx, w):
 		return nil
 	case result == otherAnswer && metHolder:
@@ -319,7 +321,7 @@ func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) e
 // The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
 // increases the number of unproven answers.
 func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) error {
-	strict := a.conn.Source.DecidedAnswers || errors.Is(reason, errCallerTimesOut)
+	strict := a.conn.Source.DecidedAnswers || a.repeatable() || errors.Is(reason, errCallerTimesOut)
 	if reason == nil || !strict || errors.Is(reason, errRowsUnreadable) {
 		return a.warn(ctx, d, reason)
 	}
@@ -334,10 +336,14 @@ func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) e
 }
 
 // warn reports a hazard (a sign that the transaction may not be atomic) for an
-// answer that stands without a proof, unless reason is nil. It always returns nil.
+// answer that stands without a proof, unless reason is nil. With repeatable reads, it returns an error instead.
 func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
 	if reason == nil {
 		return nil
+	}
+	if a.repeatable() {
+		return fmt.Errorf("%w: the statement [%s] has left a row unchanged, and %v; select the row by its primary key first, and change it only if necessary",
+			protocol.ErrCannotValidate, summaryOf(d.step), reason)
 	}
 	table := d.target.Table.Name
 	cause := fmt.Sprintf("a statement on table %s of %s has answered from a row that may be undecided, because %v",

@@ -110,6 +110,8 @@ func (a *Checker) reset() {
 	a.deadline = time.Now().Add(a.waitLimit())
 }
 
+func (a *Checker) repeatable() bool { return a.state.Scope().Repeatable() }
+
 // waitLimit returns how long a statement may wait for holders in total.
 func (a *Checker) waitLimit() time.Duration {
 	if a.state.Implicit() {
@@ -155,6 +157,9 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statemen
 	}
 	for _, d := range deps {
 		if err := a.check(ctx, d, mode); err != nil {
+			return err
+		}
+		if err := a.rememberReturned(ctx, d); err != nil {
 			return err
 		}
 	}

@@ -12,12 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -78,7 +81,7 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.obstacle = err
 		return w, nil
 	}
-	if s := d.step; s.Threshold() && s.Locks.CoordinatorShares(ctx) {
+	if s := d.step; s.Threshold() && !a.repeatable() && s.Locks.CoordinatorShares(ctx) {
 		// A threshold update tests whether a counter has reached a bound, as in
 		// WHERE n <= 0. Ignore pending debits, because their rollback cannot make
 		// such an update match.
@@ -87,7 +90,9 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.locks = s.Journal.WithoutOwn(w.locks)
 	}
 	w.ask(ctx)
-	w.ignoreUpdatedRows(ctx)
+	if !a.repeatable() { // The coordinator must record all rows.
+		w.ignoreUpdatedRows(ctx)
+	}
 	return w, ctx.Err()
 }
 
@@ -111,6 +116,9 @@ func (w *decisionWait) ask(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		query := ext.CheckDecided{Shared: keys.SharedBytes(), Groups: keys.Groups()}
+		if w.step.State.Scope().Repeatable() {
+			query.Statement = summaryOf(w.step)
+		}
 		if w.waited {
 			query.Cursor = w.cursor
 		}
@@ -126,6 +134,11 @@ func (w *decisionWait) ask(ctx context.Context) {
 	if decided.CleanFor > 0 {
 		w.cleanSince = time.Now().Add(-min(decided.CleanFor, 24*time.Hour)) // CleanFor may be centuries.
 	}
+}
+
+// summaryOf returns the text of any statement without its values, as the coordinator quotes it.
+func summaryOf(s *strategy.Step) string {
+	return protocol.Truncate(sqlparse.WithoutValues(s.Session.Dialect.ID(), s.Session.QuoteMode(), s.Request.SQL), ext.MaxQueryText)
 }
 
 // withinDeadline limits a wait to half of the time that ctx has left, so that the caller can still finish its work.

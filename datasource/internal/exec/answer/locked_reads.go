@@ -1,11 +1,13 @@
 package answer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -28,7 +30,7 @@ func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step, call str
 			r.addTable(tables[i], nil)
 		}
 	}
-	return a.record(ctx, s, call, &r)
+	return a.record(ctx, s, call.TracksReads, &r)
 }
 
 // RememberValues records the values that a plain query has returned, because its locks do not stop every writer. If the
@@ -46,7 +48,7 @@ func (a *Checker) RememberValues(ctx context.Context, s *strategy.Step, call str
 		}
 		r.addTable(t, append(missing, uniqueValueLookups(t)...))
 	}
-	return a.record(ctx, s, call, &r)
+	return a.record(ctx, s, call.TracksReads, &r)
 }
 
 // lockMissing returns a lookup for each key that the query names and no row has. LockReads has locked the primary keys.
@@ -68,16 +70,16 @@ func (a *Checker) lockMissing(ctx context.Context, s *strategy.Step, call strate
 }
 
 // record stores a read at the coordinator if that tracks reads, and otherwise in the data source.
-func (a *Checker) record(ctx context.Context, s *strategy.Step, call strategy.Call, r *queryRun) error {
+func (a *Checker) record(ctx context.Context, s *strategy.Step, tracked bool, r *queryRun) error {
 	s.Journal.NoteRereads(r.rereads)
-	if call.TracksReads {
-		if len(r.request.Tables) == 0 {
+	if tracked {
+		if len(r.request.Tables) == 0 && !a.repeatable() { // With repeatable reads, the response says if earlier ones still hold.
 			return nil
 		}
 		source := a.conn.Source
-		_, _, err := source.Optional.ReadTracker.CheckRead(ctx, a.state.Scope().XID, source.ResourceID, "", ext.CheckDecided{}, r.request)
+		_, checked, err := source.Optional.ReadTracker.CheckRead(ctx, a.state.Scope().XID, source.ResourceID, "", ext.CheckDecided{}, r.request)
 		if !errors.Is(err, errors.ErrUnsupported) {
-			return err
+			return cmp.Or(err, rowlock.InvalidError(checked.Invalid))
 		}
 	}
 	s.Locks.RememberRead(r.request, s.ReadGap != nil)

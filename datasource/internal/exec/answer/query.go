@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
@@ -106,6 +107,7 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 		return session.Result{}, err
 	}
 	for _, sel := range q.selections {
+		sel.Counts = sel.Counts && !q.repeatable() && !q.testsStateOfRow(sel) // Otherwise, a count is checked like any aggregate.
 		for _, t := range sel.Targets {
 			if err := step.VerifyForRead(ctx, t.Table, step.Statement.Reads.Summary); err != nil {
 				return session.Result{}, err
@@ -128,8 +130,12 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 	}
 	q.Long = r.IsLong()
 	q.Gap = q.uncheckedReason(r)
-	if r.keys.Empty() {
+	if r.keys.Empty() && (q.Untracked || r.Partial) {
 		return r.Result, nil
+	}
+	if r.keys.Empty() {
+		r.request.Proven = true
+		return r.Result, q.record(ctx, step, true /* tracked */, r)
 	}
 	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run
 	// distinguishes the two cases.
@@ -155,6 +161,13 @@ func (q *Query) countsRange() bool {
 	}
 	sel := q.selections[0]
 	return sel.Counts && len(sel.Names(sel.Targets[0])) == 0
+}
+
+// testsStateOfRow reports whether a count asks if one row is in a certain state, as in WHERE id = 1 AND state = 'open'.
+// A threshold such as n > 0 is no state, because most changes of n leave the answer as it is.
+func (q *Query) testsStateOfRow(sel *strategy.Selection) bool {
+	hasThreshold := strings.ContainsAny(strings.ReplaceAll(q.step.Statement.Reads.Summary, "<>", ""), "<>")
+	return !hasThreshold && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
 }
 
 // prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values
@@ -203,11 +216,14 @@ func (q *Query) prove(ctx context.Context, r *queryRun) error {
 	if err := q.awaitHolders(ctx, r, q.state.Bare() /* idle */); err != nil {
 		return err
 	}
+	if !r.clean && q.repeatable() { // Committed values are not enough. They must be the latest.
+		return q.afterOverlappingCommit(ctx, r)
+	}
 	if !r.clean && !q.snapshotIsClean(ctx, r) {
 		return q.afterDirtyRun(ctx, r)
 	}
 	if r.fractured && !q.acceptsFractured(ctx, r) {
-		return q.afterFracturedRun(ctx, r)
+		return q.afterOverlappingCommit(ctx, r)
 	}
 
 	// The values are committed. Record the read in the transaction, and at the coordinator unless it has already done
@@ -241,7 +257,7 @@ func (q *Query) ask(ctx context.Context, r *queryRun) error {
 	r.cursor = cmp.Or(r.cursor, decided.Cursor)
 	r.clean = !held && decided.CleanFor > time.Since(r.began)
 	r.fractured = checked.WholeForMicros != 0 && checked.WholeForMicros <= time.Since(r.began).Microseconds()
-	return nil
+	return rowlock.InvalidError(checked.Invalid)
 }
 
 var errUndecided = errors.New("has read a row whose change is not decided")
@@ -348,7 +364,7 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
 	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
 		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
-			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back", r.keys)})
+			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back or are outdated", r.keys)})
 	case stuckInSnapshot && !q.canUseSpare() && q.excludeUndoneInserts(ctx):
 		return q.retryError(retry.ReadAgain)
 	case q.dirtyRuns < maxDirtyRuns || !(q.mayQueue() || (stuckInSnapshot && q.canUseSpare())):

@@ -8,6 +8,8 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/undolog"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // A global transaction's branches become visible one by one. A query between two of them sees only values that will
@@ -16,10 +18,13 @@ import (
 var errNewRowsKeepArriving = errors.New("transactions keep adding rows to its result in several branches, " +
 	"so it may show some of their rows without the others")
 
-var errSnapshotMayBeFractured = errors.New("its snapshot may show half of a transaction; use READ COMMITTED")
+var errSnapshotMayBeFractured = errors.New("its snapshot may lack some of a transaction's rows; use READ COMMITTED")
 
 // fromTables returns the value of ext.CheckRead.From.
 func (q *Query) fromTables() (tables []string) {
+	if q.repeatable() { // Every commit of the rows makes the query run again.
+		return nil
+	}
 	if sel := q.selections[0]; len(q.selections) == 1 && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1 {
 		return nil
 	}
@@ -39,10 +44,10 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 		if q.hasNoUndoRecords(ctx, r) {
 			return true
 		}
-		if q.canUseSpare() {
+		if q.canUseSpare() || q.snapshotMissesBranch(ctx, r) {
 			return false
 		}
-		// The snapshot may just as well have all of the branches, so a failure would break correct programs.
+		// The snapshot may still lack a row that another branch has inserted. A failure would break correct programs.
 		q.Gap = cmp.Or(q.Gap, errSnapshotMayBeFractured)
 		return true
 	}
@@ -64,8 +69,32 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 	return true
 }
 
-// afterFracturedRun returns the error that makes the query run again.
-func (q *Query) afterFracturedRun(ctx context.Context, r *queryRun) error {
+// snapshotMissesBranch reports whether the snapshot has some branches of a committed transaction, but lacks one that has
+// changed the run's rows. It also returns true if the coordinator does not respond.
+func (q *Query) snapshotMissesBranch(ctx context.Context, r *queryRun) bool {
+	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
+		return false
+	}
+	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
+	if err != nil || !complete {
+		return false
+	}
+	visible := map[string]bool{} // the transactions whose changes the run shows
+	for _, record := range records {
+		visible[record.XID] = visible[record.XID] || q.mayCoverRows([]*undolog.Stored{record}, r)
+	}
+	probe := *r
+	probe.request.Tables = nil
+	for _, record := range records {
+		if visible[record.XID] {
+			probe.request.Branches = append(probe.request.Branches, [2]uint64{uint64(xid.ID(record.XID)), uint64(record.BranchID)})
+		}
+	}
+	return q.ask(ctx, &probe) != nil || probe.checked.MissesBranch
+}
+
+// afterOverlappingCommit returns the error that makes the query run again, because a writer has committed during the run.
+func (q *Query) afterOverlappingCommit(ctx context.Context, r *queryRun) error {
 	if q.justReserved && q.lastReserved.Covers(lockkey.Exclusive(r.keys.String())) {
 		// The run began so soon after the previous holder's commit that the clocks cannot tell their order. Keep the
 		// reservation, or the same would happen behind the next writer.

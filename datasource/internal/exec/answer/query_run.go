@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -84,21 +85,28 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error)
 			return nil, err
 		}
 		if !t.KeysOnly { // KeysOnly means that the rows' values are not meaningful, only their keys.
-			r.addTable(t, append(missing, uniqueValueLookups(t)...))
+			r.addTable(t, slices.Concat(missing, uniqueValueLookups(t), q.listLookup(t)))
 		}
 		r.locks = append(r.locks, locks)
-		r.keys = lockkey.Union(r.keys, keysOfTable(t.Table, &locks, q.sharesRows(t.Table)))
+		r.keys = lockkey.Union(r.keys, keysOfTable(t.Table, &locks, q.sharesRows(t)))
 	}
 	return r, nil
 }
 
 // sharesRows reports whether the query accepts the pending debits of the table's counters. A busy counter always has
 // some, so the query then waits only for other kinds of writers.
-func (q *Query) sharesRows(t *schema.Table) bool {
+// With repeatable reads, it does so only if debits cannot change its result.
+func (q *Query) sharesRows(t strategy.TableRows) bool {
 	if q.Untracked {
-		return q.step.ReadsShared(t)
+		return q.step.ReadsShared(t.Table)
 	}
-	return strategy.HasSharedCounters(t)
+	changedByDebits := func(c schema.Column) bool {
+		return counter.IsCounter(t.Table, c.Name) || counter.IsTimestamp(t.Table, c.Name)
+	}
+	if q.repeatable() && (t.View != nil || slices.ContainsFunc(t.Columns, changedByDebits)) {
+		return false
+	}
+	return strategy.HasSharedCounters(t.Table)
 }
 
 func keysOfTable(t *schema.Table, locks *image.Locks, shared bool) lockkey.Set {
@@ -109,16 +117,16 @@ func keysOfTable(t *schema.Table, locks *image.Locks, shared bool) lockkey.Set {
 }
 
 func newCheckRead(s *strategy.Step) ext.CheckRead {
-	return ext.CheckRead{Query: protocol.Truncate(s.Statement.Reads.Summary, ext.MaxQueryText)}
+	return ext.CheckRead{Query: protocol.Truncate(s.Statement.Reads.Summary, ext.MaxQueryText), Repeatable: s.State.Scope().Repeatable()}
 }
 
 // addTable adds the fingerprints of t's rows, and the lookups, to the request. A row that the local transaction has
 // changed goes to r.rereads instead. A row that it has inserted needs no protection, and is left out.
 func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
-	journal := t.Selection.Journal
+	changes := t.Selection.Journal
 	table := ext.TableRead{Table: cmp.Or(t.Table.Root, t.Table.FullName())}
 	table.Lookups = slices.DeleteFunc(lookups, func(pair [2]uint64) bool {
-		changed, _ := journal.HasChanged(pair[0])
+		changed, _ := changes.HasChanged(pair[0])
 		return changed
 	})
 	for _, c := range t.Columns {
@@ -134,18 +142,44 @@ func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
 				values = append(values, image.FieldFingerprint(t.Table, field))
 			}
 		}
-		changed, inserted := journal.HasChanged(values[0])
+		changed, inserted := changes.HasChanged(values[0])
 		switch {
 		case !changed:
 			table.Rows = append(table.Rows, values)
 		case !inserted:
 			reread := &ext.Reread{Query: r.request.Query, Table: table.Table, Columns: table.Columns, Values: values[1:]}
 			r.rereads = append(r.rereads, ext.RowWrite{Row: values[0], Reread: reread})
+			if !r.request.Locked {
+				table.Originals = append(table.Originals, originalValues(t, values[0]))
+			}
 		}
 	}
-	if len(table.Rows)+len(table.Lookups) > 0 {
+	if len(table.Rows)+len(table.Lookups)+len(table.Originals) > 0 {
 		r.request.Tables = append(r.request.Tables, table)
 	}
+}
+
+// originalValues returns an element of ext.TableRead.Originals.
+func originalValues(t strategy.TableRows, row uint64) []uint64 {
+	original := t.Selection.Journal.Original(row)
+	values := []uint64{row}
+	for _, c := range t.Columns {
+		field, _ := original.Field(c.Name)
+		values = append(values, image.FieldFingerprint(t.Table, field))
+	}
+	return values
+}
+
+// listLookup returns the lookup of a query that loads a whole list, such as the lines of an order.
+func (q *Query) listLookup(t strategy.TableRows) [][2]uint64 {
+	reads := q.step.Statement.Reads
+	if q.Untracked || !t.Selection.Inline || !reads.IsOfOneTable() || reads.HasLimit() || len(t.Selection.Names(t.Target)) > 0 {
+		return nil
+	}
+	if search := journal.SearchFingerprint(t.Target, t.Selection.Args); search != 0 {
+		return [][2]uint64{{search, 0}}
+	}
+	return nil
 }
 
 // uniqueValueLookups returns the lookups (see ext.TableRead) of a query that names its rows by a unique value. Each
@@ -235,7 +269,7 @@ func (q *Query) uncheckedReason(r *queryRun) error {
 		if name := t.ComputedColumn(); name != "" {
 			return fmt.Errorf("the view %s computes its column %s, so a save of that value is not checked", t.View.Name, name)
 		}
-		if name := t.Counter(); name != "" && q.sharesRows(t.Table) {
+		if name := t.Counter(); name != "" && q.sharesRows(t) {
 			return strategy.PendingDebits(t.Table, name)
 		}
 	}

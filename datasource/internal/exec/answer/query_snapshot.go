@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 )
 
 // A Query must return only committed values. If it may have seen values that another
@@ -124,12 +125,17 @@ func (q *Query) hasNoUndoRecords(ctx context.Context, r *queryRun) bool {
 		return false
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
+	return err == nil && complete && !q.mayCoverRows(records, r)
+}
+
+// mayCoverRows reports whether the undo records may describe a row of r.
+func (q *Query) mayCoverRows(records []*undolog.Stored, r *queryRun) bool {
 	for i, t := range r.Tables {
-		f := (&dependency{step: q.step, target: t.Target}).footprintOf(records, complete, err)
+		f := (&dependency{step: q.step, target: t.Target}).footprintOf(records, true /* complete */, nil)
 		hasOtherNames := t.Table.Partitioned || t.Table.Root != "" // Undo records may name another level of the partitions.
 		if !f.known || hasOtherNames || overlap(&r.locks[i], &f.existenceChanged) || overlap(&r.locks[i], &f.updated) {
-			return false
+			return true
 		}
 	}
-	return true
+	return false
 }

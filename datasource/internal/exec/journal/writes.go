@@ -25,11 +25,17 @@ import (
 type writeLog struct {
 	// writes has one element for each of the journal's changes.
 	writes []write
-	// firstWrite maps the fingerprint of each primary key and unique value to the index of its first write. It is built
+	// firstWrite maps the fingerprint of each primary key and unique value to its first change. It is built
 	// on demand, and covers writes[:indexed].
-	firstWrite map[uint64]int
+	firstWrite map[uint64]firstChange
 	indexed    int
 	hasRereads bool
+}
+
+// firstChange holds the index of a row's first write, and the row before it, which is nil for an insert.
+type firstChange struct {
+	index  int
+	before image.Row
 }
 
 // write holds the complete images of one change, and the statement that made it.
@@ -40,6 +46,8 @@ type write struct {
 	targets       []plan.Target
 	// keptColumns lists the columns that the statement assigns, but that keep their values because an argument is NULL.
 	keptColumns []string
+	// search is the value of ext.RowWrite.Search.
+	search uint64
 	// rereads lists the transaction's reads of rows that it had already changed, between this write and the next.
 	rereads []ext.RowWrite
 }
@@ -54,14 +62,17 @@ func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
 		return v.Kind == sqlparse.ValueNull
 	}
 	w.keptColumns = r.Statement.Reads.KeptColumns(isNull)
+	if w.removesFromList() {
+		w.search = SearchFingerprint(w.targets[0], r.Args)
+	}
 	r.journal.writes = append(r.journal.writes, w)
 }
 
 // truncate drops the writes from index length on, and removes them from firstWrite.
 func (l *writeLog) truncate(length int) {
 	for ; l.indexed > length; l.indexed-- {
-		for _, key := range l.writes[l.indexed-1].fingerprints() {
-			if l.firstWrite[key] >= length {
+		for key := range l.writes[l.indexed-1].fingerprints() {
+			if l.firstWrite[key].index >= length {
 				delete(l.firstWrite, key)
 			}
 		}
@@ -74,33 +85,41 @@ func (l *writeLog) truncate(length int) {
 func (l *writeLog) HasChanged(fingerprint uint64) (changed, inserted bool) {
 	l.indexNewWrites()
 	first, changed := l.firstWrite[fingerprint]
-	if !changed {
-		return false, false
-	}
-	return true, len(l.writes[first].before.Rows) == 0
+	return changed, changed && first.before == nil
+}
+
+// Original returns a changed row as it was before the local transaction.
+func (l *writeLog) Original(fingerprint uint64) image.Row {
+	l.indexNewWrites()
+	return l.firstWrite[fingerprint].before
 }
 
 // indexNewWrites adds the writes that firstWrite does not cover yet.
 func (l *writeLog) indexNewWrites() {
 	for ; l.indexed < len(l.writes); l.indexed++ {
 		if l.firstWrite == nil {
-			l.firstWrite = map[uint64]int{}
+			l.firstWrite = map[uint64]firstChange{}
 		}
-		for _, key := range l.writes[l.indexed].fingerprints() {
+		for key, before := range l.writes[l.indexed].fingerprints() {
 			if _, known := l.firstWrite[key]; !known {
-				l.firstWrite[key] = l.indexed
+				l.firstWrite[key] = firstChange{l.indexed, before}
 			}
 		}
 	}
 }
 
-// fingerprints returns the fingerprints of all primary keys and unique values in the write's images.
-func (w write) fingerprints() (fingerprints []uint64) {
-	for r := range w.rows() {
-		fingerprints = append(fingerprints, keyFingerprints(w.table, r.before)...)
-		fingerprints = append(fingerprints, keyFingerprints(w.table, r.after)...)
+// fingerprints yields the fingerprint of each primary key and unique value in the write's images, with its row before the
+// write.
+func (w write) fingerprints() iter.Seq2[uint64, image.Row] {
+	return func(yield func(uint64, image.Row) bool) {
+		for r := range w.rows() {
+			for _, key := range append(keyFingerprints(w.table, r.before), keyFingerprints(w.table, r.after)...) {
+				if !yield(key, r.before) {
+					return
+				}
+			}
+		}
 	}
-	return fingerprints
 }
 
 // NoteRereads records reads of rows that the local transaction has changed. See ext.Reread.
@@ -171,6 +190,7 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 					Columns:    r.columnWrites(w.table, columns, inserted[r.fingerprint]),
 					KeysBefore: keyFingerprints(w.table, r.before),
 					KeysAfter:  keyFingerprints(w.table, r.after),
+					Search:     w.search,
 				}
 				if r.before == nil {
 					inserted[r.fingerprint] = true
@@ -230,9 +250,17 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	if !relative && !testedInWhere {
 		c.Overwrites = true
 	}
+	c.OverwritesNull = !testedInWhere && w.statement.Reads.IsFromClock(c.Name) && mayRecordEvent(w.table, c.Name)
 	// A version column is one that the statement both tests and advances, as in
 	// optimistic locking.
 	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
+}
+
+// mayRecordEvent reports whether a time column may say that something has happened once, like used_at, and not when it
+// happened last, like updated_at or last_login.
+func mayRecordEvent(t *schema.Table, column string) bool {
+	c, _ := t.Column(column)
+	return c.Nullable && !counter.IsTimestamp(t, column) && !strings.Contains(strings.ToLower(column), "last")
 }
 
 // looksLikeVersion reports whether a column is a timestamp, or has "version" in its name.
@@ -289,7 +317,8 @@ func (r rowChange) columnWrites(table *schema.Table, columns []ext.ColumnWrite, 
 			c.After = image.FieldFingerprint(table, f)
 		}
 		modified := r.before != nil && c.Before != c.After
-		if c.Overwrites || modified {
+		c.OverwritesNull = c.OverwritesNull && !ownRow && r.before != nil && c.Before != ext.NullFingerprint
+		if c.Overwrites || c.OverwritesNull || modified {
 			written = append(written, c)
 		}
 	}

@@ -182,7 +182,7 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 		}
 		known := &read.values[i].value
 		switch {
-		case *known != c.Before && !c.Overwrites:
+		case *known != c.Before && !c.Replaces(*known):
 			own.add(w.Row, c.Name, c.Before, c.After)
 		case *known == c.Before, own.lead(ctx, w.Row, c.Name, *known, c.Before), own.acceptsUnknownWriter(ctx, read, w.Row, c.Name):
 			*known = c.After

@@ -95,11 +95,20 @@ func (l *Locker) hasReadChangedTable() bool {
 // because the values in the statement are out of date.
 type staleWrite struct {
 	error
-	// readsLost is true if the coordinator no longer has the transaction's reads, and so could not compare them.
-	readsLost bool
+	// mayBeOwnRow is true if the coordinator has no values of the row, because it has lost them or the query found none.
+	mayBeOwnRow bool
 }
 
 func (e *staleWrite) Unwrap() error { return e.error }
+
+// InvalidError returns the error for a statement of a transaction whose repeatable reads have failed, or nil. The
+// statement is not retried.
+func InvalidError(invalid ext.Invalid) error {
+	if err := invalid.Err(); err != nil {
+		return &staleWrite{error: err}
+	}
+	return nil
+}
 
 // CheckWrites returns an error if the branch overwrites a value that has changed since the global transaction read it.
 // It does nothing except under preset 2.
@@ -122,9 +131,9 @@ func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
 	}
 
 	err := l.checkWrites(ctx, branchID, map[uint64]bool{})
-	if stale, ok := errors.AsType[*staleWrite](err); ok && stale.readsLost {
+	if stale, ok := errors.AsType[*staleWrite](err); ok && stale.mayBeOwnRow {
 		// Try again without counting the rows that this global transaction has inserted, which are safe even if the
-		// reads are lost.
+		// reads are lost, or if an older snapshot has missed them.
 		return l.checkWrites(ctx, branchID, l.insertedEarlier(ctx))
 	}
 	return err
@@ -176,8 +185,11 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 	if stale == nil {
 		return err
 	}
+	if err := InvalidError(stale.Invalid); err != nil {
+		return err
+	}
 	conflict := &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}
-	return &staleWrite{error: conflict, readsLost: stale.Query == ""} // Without a query, the read is unknown.
+	return &staleWrite{error: conflict, mayBeOwnRow: stale.Column == ""}
 }
 
 // insertedEarlier returns the fingerprints of the rows that earlier branches of the global transaction have inserted
@@ -190,6 +202,10 @@ func (l *Locker) insertedEarlier(ctx context.Context) map[uint64]bool {
 	inserted := map[uint64]bool{}
 	useOwnConn := l.session.Path() == "" // another role may not see undo_log
 	records, _, _ := l.session.UndoRecords(ctx, l.xid(), useOwnConn)
+	if useOwnConn && l.session.Caps.ScanLocks && !l.tx.Implicit() { // The snapshot may be older than those branches.
+		current, _, _ := l.session.UndoRecords(ctx, l.xid(), false /* useOwnConn */)
+		records = append(records, current...)
+	}
 	for _, record := range records {
 		for _, entry := range record.Entries {
 			table := tables[entry.After.Table]

@@ -231,7 +231,8 @@ func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (table
 			if shown.Name == "" { // the view does not expose the column
 				continue
 			}
-			if t.Table.IsKey(c.Name) || uses(t.Statement.Qualifier(), shown.Name) {
+			isUsed := func(name string) bool { return uses(t.Statement.Qualifier(), name) }
+			if t.Table.IsKey(c.Name) || isUsed(shown.Name) || slices.ContainsFunc(t.Table.Dependents[c.Name], isUsed) {
 				columns = append(columns, c)
 				named = append(named, shown)
 			}

@@ -35,6 +35,9 @@ type Scope struct {
 // Protected reports whether statements must go through the executor.
 func (s Scope) Protected() bool { return s != Scope{} }
 
+// Repeatable reports whether the global transaction has repeatable reads.
+func (s Scope) Repeatable() bool { return s.Caller.Repeatable() }
+
 // Callback reports whether the work respects global locks only because it is a saga step, a TCC function or the like.
 func (s Scope) Callback() bool { return s.LocksOnly && s.Tolerant }
 

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -21,6 +22,7 @@ var modes = []mode{
 	{name: "at"},
 	{name: "preset1", preset: 1},
 	{name: "preset2", preset: 2},
+	{name: "repeatable", preset: 2, repeatable: true},
 	{name: "xa", source: datasource.XA},
 }
 
@@ -32,6 +34,7 @@ var (
 	warmup        = flag.Duration("warmup", 3*time.Second, "how long each mode runs before it is timed")
 	callers       = flag.Int("callers", 8, "concurrent callers")
 	payment       = flag.Duration("payment", 30*time.Millisecond, "how long a payment call takes")
+	baseline      = flag.String("baseline", "", "also run preset 2 with the programs qiao and readshop.test (go test -c) of another release, from this `directory`")
 	jsonFile      = flag.String("json", "", "also write the results as JSON to this absolute `path`")
 )
 
@@ -55,6 +58,11 @@ func BenchmarkReads(b *testing.B) {
 	chosenWorkloads := choose(b, workloads, *workloadNames)
 	chosenModes := choose(b, modes, *modeNames)
 	coordinator := testenv.Qiao(b).Address()
+	if *baseline != "" {
+		b.Setenv(testenv.QiaoVariable, filepath.Join(*baseline, "qiao"))
+		older := mode{name: "baseline", preset: 2, program: filepath.Join(*baseline, "readshop.test"), coordinator: testenv.Qiao(b).Address()}
+		chosenModes = append(chosenModes, older)
+	}
 	var results []*result
 	for _, db := range []database{mariaDB, mySQL, postgreSQL} {
 		b.Run(db.name, func(b *testing.B) {

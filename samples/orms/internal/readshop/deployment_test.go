@@ -53,10 +53,13 @@ var (
 )
 
 type mode struct {
-	name   string
-	plain  bool
-	preset int
-	source datasource.Mode
+	name       string
+	plain      bool
+	preset     int
+	source     datasource.Mode
+	repeatable bool
+	// program and coordinator, if set, replace this test binary and the shared coordinator.
+	program, coordinator string
 }
 
 func (m mode) String() string { return m.name }
@@ -77,16 +80,16 @@ type deployment struct {
 
 func deploy(t testing.TB, coordinator string, db database, m mode, w workload) *deployment {
 	d := &deployment{t: t, workload: w, ledger: newLedger(!m.plain)}
-	d.config = Config{Driver: db.driver, DSN: db.create(t), Preset: m.preset, Mode: m.source}
+	d.config = Config{Driver: db.driver, DSN: db.create(t), Preset: m.preset, Mode: m.source, Repeatable: m.repeatable}
 	if !m.plain {
-		d.config.Coordinator = coordinator
+		d.config.Coordinator = cmp.Or(m.coordinator, coordinator)
 	}
 	d.prepareDatabase()
 	provider := httptest.NewServer(handler(d.handlePayment))
 	t.Cleanup(provider.Close)
 	d.config.PaymentURL = provider.URL
 	for i := range d.replicas {
-		d.replicas[i] = launchReplica(t, d.config)
+		d.replicas[i] = launchReplica(t, cmp.Or(m.program, os.Args[0]), d.config)
 	}
 	for _, replica := range d.replicas {
 		require.NoError(t, replica.Await(t.Context()))
@@ -117,13 +120,13 @@ func (d *deployment) prepareDatabase() {
 	require.NoError(t, d.db.Exec(analyze+"users, categories, products, orders, settings").Error)
 }
 
-func launchReplica(t testing.TB, cfg Config) *child.Process {
+func launchReplica(t testing.TB, program string, cfg Config) *child.Process {
 	cfg.Address = testenv.FreeAddress(t)
 	argument, err := json.Marshal(cfg)
 	require.NoError(t, err)
 	p := &child.Process{
 		Name: "replica", Address: cfg.Address, Log: filepath.Join(t.TempDir(), "log"),
-		Command: []string{os.Args[0], "replica", string(argument)},
+		Command: []string{program, "replica", string(argument)},
 	}
 	require.NoError(t, p.Launch())
 	t.Cleanup(func() {
@@ -136,7 +139,7 @@ func launchReplica(t testing.TB, cfg Config) *child.Process {
 }
 
 func (d *deployment) handlePayment(_ *http.Request, c *checkout) error {
-	if during, ok := d.payments.LoadAndDelete(c.Number); ok {
+	if during, ok := d.payments.Load(c.Number); ok {
 		during.(func())()
 	}
 	if c.Quantity == declinedQuantity {
@@ -149,6 +152,7 @@ func (d *deployment) handlePayment(_ *http.Request, c *checkout) error {
 // payment was declined, and otherwise the cause of the failure.
 func (d *deployment) place(c checkout, calls []string, duringPayment func()) error {
 	d.payments.Store(c.Number, duringPayment)
+	defer d.payments.Delete(c.Number)
 	query := url.Values{}
 	for i, call := range calls {
 		query.Add("call", d.url(c.Number+1+i, call))

@@ -37,6 +37,7 @@ type Config struct {
 	Coordinator string // empty for plain SQL
 	Preset      int    // the set of safety checks, as in client.Config
 	Mode        datasource.Mode
+	Repeatable  bool // orders have repeatable reads, and three retries
 }
 
 // Serve runs a replica until the process exits. A request such as POST /order?call=URL&call=URL calls the given URLs in
@@ -58,11 +59,19 @@ func Serve(ctx context.Context, cfg Config) error {
 		mux.Handle("POST /"+name, qiaohttp.Middleware(endpoint, qiaohttp.Config{}))
 	}
 	mux.Handle("POST /order", handler(func(r *http.Request, c *checkout) error {
-		order := func(ctx context.Context) error { return cfg.callAll(ctx, r.URL.Query()["call"], c) }
+		received := *c
+		order := func(ctx context.Context) error {
+			*c = received // A retry starts afresh.
+			return cfg.callAll(ctx, r.URL.Query()["call"], c)
+		}
 		if manager == nil {
 			return order(r.Context())
 		}
-		return manager.Run(r.Context(), tm.Options{Name: "order"}, order)
+		opts := tm.Options{Name: "order", RepeatableRead: cfg.Repeatable}
+		if cfg.Repeatable {
+			opts.Retries = 3
+		}
+		return manager.Run(r.Context(), opts, order)
 	}))
 	return http.ListenAndServe(cfg.Address, mux)
 }

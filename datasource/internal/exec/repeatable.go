@@ -1,0 +1,36 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+var errReadsNotChecked = fmt.Errorf("%w: the data source does not check its reads; open it with OpenDB or under preset 2, "+
+	"or give the statement a context of datasource.AllowDirty", protocol.ErrCannotValidate)
+
+// admitUnprotected handles a query that a preset cannot fully protect. It returns an error if the transaction has
+// repeatable reads, and otherwise logs a warning. It does nothing if obstacle is nil.
+func (c *Conn) admitUnprotected(ctx context.Context, scope Scope, r Request, obstacle error) error {
+	if obstacle == nil {
+		return nil
+	}
+	if scope.Repeatable() {
+		return cannotValidate(r, obstacle)
+	}
+	c.warnUnprotected(ctx, r, obstacle)
+	return nil
+}
+
+// cannotValidate does not wrap the obstacle, which might be taken for a reason to retry.
+func cannotValidate(r Request, obstacle error) error {
+	reason := obstacle.Error()
+	if refusal, ok := errors.AsType[*sqlparse.Unsupported](obstacle); ok {
+		reason = refusal.Reason + "; " + refusal.Remedy
+	}
+	return fmt.Errorf("%w: the query [%s]: %s; if nothing depends on its result, give it a context of datasource.AllowDirty",
+		protocol.ErrCannotValidate, protocol.Truncate(r.Parsed.Reads.Summary, maxLoggedQuery), reason)
+}

@@ -1,0 +1,86 @@
+package meta
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// expressionQueries return the name of each generated column, and a text that contains its expression.
+var expressionQueries = map[schema.Dialect]string{
+	schema.MySQL: `SELECT column_name, generation_expression FROM information_schema.columns` + inTable + ` AND generation_expression <> ''`,
+	schema.PostgreSQL: `SELECT a.attname::text, pg_catalog.pg_get_expr(d.adbin, d.adrelid)::text
+		FROM pg_catalog.pg_attribute AS a JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+		WHERE a.attrelid = $1::text::oid AND a.attgenerated <> ''`,
+	schema.SQLite: `SELECT c.name, m.sql FROM pragma_table_xinfo(?1, 'main') AS c, main.sqlite_master AS m
+		WHERE c.hidden > 1 AND m.type = 'table' AND m.name = ?1`,
+}
+
+// readDependents fills in t.Dependents. args identify the table.
+func readDependents(ctx context.Context, conn Queryer, d schema.Dialect, t *schema.Table, args ...any) error {
+	if !slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Generated }) {
+		return nil
+	}
+	rows, err := conn.Query(ctx, expressionQueries[d], args...)
+	if err != nil {
+		return err
+	}
+	expressions := map[string]string{}
+	for _, row := range rows {
+		r := catalogueRow{values: row}
+		name := r.text(0)
+		expressions[name] = r.text(1)
+		if r.err != nil {
+			return r.err
+		}
+		if d == schema.SQLite {
+			expressions[name] = sqliteExpressionOf(name, expressions[name])
+		}
+	}
+
+	t.Dependents = map[string][]string{}
+	for _, source := range t.Columns {
+		reached := []string{source.Name}
+		for i := 0; i < len(reached); i++ { // A generated column may use another.
+			mention := regexp.MustCompile(`(?i)(^|[^\pL\pN_])` + regexp.QuoteMeta(strings.ToValidUTF8(reached[i], "")) + `($|[^\pL\pN_])`)
+			for _, c := range t.Columns {
+				if c.Generated && !slices.Contains(reached, c.Name) && mention.MatchString(expressions[c.Name]) {
+					reached = append(reached, c.Name)
+					t.Dependents[source.Name] = reached[1:]
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// sqliteExpressionOf extracts a generated column's expression from CREATE TABLE. If it cannot, it returns the whole
+// statement, so that every column counts as a source.
+func sqliteExpressionOf(column, definition string) string {
+	const quote = "[\"'`\\[\\]]?"
+	name := regexp.QuoteMeta(strings.ToValidUTF8(column, ""))
+	start := regexp.MustCompile(`(?i)[(,\n]\s*` + quote + name + quote + `\s([^,()]|\([^()]*\))*?\bAS\s*\(`).FindStringIndex(definition)
+	if start == nil {
+		return definition
+	}
+	rest := definition[start[1]:]
+	depth := 1
+	inString := false
+	for i, c := range rest {
+		switch {
+		case c == '\'':
+			inString = !inString
+		case c == '(' && !inString:
+			depth++
+		case c == ')' && !inString:
+			depth--
+		}
+		if depth == 0 {
+			return rest[:i]
+		}
+	}
+	return definition
+}

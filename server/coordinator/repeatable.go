@@ -1,0 +1,153 @@
+package coordinator
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/internal/readset"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// repeatableReads connects readset.Validator to the requests. A commit of a row either comes before a read's check, which
+// then finds it in commits and makes the query run again, or it comes afterwards and invalidates the reader. The mutex
+// leaves no third case. See "Repeatable reads" in the DESIGN.md of package readset.
+type repeatableReads struct {
+	clock   func() time.Time
+	aliases func(resource string) []string
+	// used is false until the first transaction asks for repeatable reads, so that other installations pay nothing.
+	used atomic.Bool
+
+	mu        sync.Mutex
+	validator *readset.Validator
+	commits   releaseTimes
+}
+
+func (r *repeatableReads) begin(xid, retryOf string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.used.Swap(true) {
+		r.commits.noteAll(r.clock)
+	}
+	r.validator.Begin(sequenceOf(xid), sequenceOf(retryOf))
+}
+
+func (r *repeatableReads) end(xid string) {
+	if !r.used.Load() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.validator.End(sequenceOf(xid))
+}
+
+// status reports whether this node validates the transaction, and if so, why it cannot commit.
+func (r *repeatableReads) status(xid string) (known bool, _ ext.Invalid) {
+	if !r.used.Load() {
+		return false, ext.Invalid{}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.validator.Knows(sequenceOf(xid)) {
+		return false, ext.Invalid{}
+	}
+	return true, r.validator.Check(sequenceOf(xid))
+}
+
+// refuseUnaware prevents the commit after a query from a service that does not know the transaction's level. Such a
+// service may also run queries unchecked. The result is the reason.
+func (r *repeatableReads) refuseUnaware(xid, query string) string {
+	reason := "the query [" + query + "] comes from a service that does not know that the transaction has repeatable reads; " +
+		"upgrade its SDK, and call it directly from Go through Qiao's middleware"
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.validator.Invalidate(sequenceOf(xid), ext.Invalid{Reason: reason, Permanent: true})
+	return reason
+}
+
+func (r *repeatableReads) contended(xid, query string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.validator.Contended(sequenceOf(xid), query)
+}
+
+// read shortens decided.CleanFor to the time since the last commit of the rows. If that is longer than age, the
+// statement has seen their latest state, and read records them. It returns the reason why the transaction cannot commit.
+func (r *repeatableReads) read(q *decisionQuery, statement string, age time.Duration, decided *ext.Decided) ext.Invalid {
+	rows, _ := q.rowKeys() // check has parsed the same keys.
+	hashes := hashesOfRead(rows, q.Shared)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	decided.CleanFor = min(decided.CleanFor, r.commits.since(hashes, r.clock))
+	if decided.CleanFor > age {
+		r.validator.Read(sequenceOf(q.XID), strings.Clone(protocol.Truncate(statement, ext.MaxQueryText)), rows, q.Shared)
+	}
+	return r.validator.Check(sequenceOf(q.XID))
+}
+
+// validatedEvent returns the event that the state machine should get for a call. It turns the commit of a transaction
+// with outdated reads into a rollback.
+func (r *repeatableReads) validatedEvent(s *storage.State, one call) txn.Event {
+	request, isCommit := one.handler.(*commitRequest)
+	if !isCommit || txn.Status(s) != protocol.StatusBegin {
+		return one.event
+	}
+	if known, _ := r.status(s.XID); !known && !request.repeatable {
+		return one.event
+	}
+	// Check the reads and apply the writes in one step. Otherwise two transactions could each change a row that the
+	// other has read.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	request.invalid = r.validator.Check(sequenceOf(s.XID))
+	if request.invalid.Reason != "" {
+		return txn.Rollback{Only: one.event.(txn.Commit).Only, Cause: protocol.Truncate(request.invalid.Reason, protocol.MaxCause)}
+	}
+	r.apply(s)
+	return one.event
+}
+
+// noteCommit must be called before the commit of s releases its rows.
+func (r *repeatableReads) noteCommit(s *storage.State) {
+	if !r.used.Load() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.apply(s)
+}
+
+// noteLockCheck treats a successful check of locks as a commit, because a writer outside of global transactions sends no
+// further request.
+func (r *repeatableReads) noteLockCheck(q *lockRequest, shared int, groups protocol.LockGroups) {
+	if r.used.Load() {
+		b := storage.Branch{ResourceID: q.resource, LockKey: q.lockKey, Shared: shared, Groups: groups}
+		r.noteCommit(&storage.State{XID: q.XID, Branches: []storage.Branch{b}})
+	}
+}
+
+// apply records the changes of s. The caller holds r.mu.
+func (r *repeatableReads) apply(s *storage.State) {
+	change := readset.Change{Writer: sequenceOf(s.XID), Inside: sequenceOf(s.Global.Labels.Get(storage.LabelInside))}
+	for i := range s.Branches {
+		b := &s.Branches[i]
+		hashes := appendChangedRows(nil, b)
+		r.commits.note(hashes, r.clock)
+		if len(hashes) == 0 || !r.validator.HasRows() {
+			continue
+		}
+		// The readers have resolved the aliases too, but a writer with a new alias may have connected since.
+		for _, resource := range append([]string{b.ResourceID}, r.aliases(b.ResourceID)...) {
+			_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // The store has accepted the lock key.
+				change.Row = storage.NewRowKey(resource, table, pk)
+				_, change.Debit = b.SharedAt(offset)
+				r.validator.Apply(change)
+				return nil
+			})
+		}
+	}
+}

@@ -1,0 +1,241 @@
+package isolation
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client/carry"
+	qiaohttp "github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+const loadAccount = "SELECT n FROM account WHERE id = 3"
+
+func (b *bank) repeatably(t *testing.T, retries int, fn func(context.Context) error) error {
+	return b.tm.Run(t.Context(), tm.Options{RepeatableRead: true, Retries: retries, Timeout: patience}, fn)
+}
+
+func bankOnSQLite(t *testing.T) *bank {
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b.usePreset2(t)
+	return b
+}
+
+func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		w := b.usePreset2(t)
+		b.createFunctions(t)
+		check := func(text string, args []any, isRefused bool) {
+			want := resultOf(b.usual.QueryContext(t.Context(), text, args...))
+			assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
+				if isRefused {
+					assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)
+				}
+				for way, query := range b.writableWays(t, text, args...) {
+					if isRefused {
+						assert.Regexp(t, `cannot be validated: the query \[.*AllowDirty`, query(ctx), "%s: %s", way, text)
+					} else {
+						assert.Equal(t, want, query(ctx), "%s: %s", way, text)
+					}
+				}
+				return nil
+			}), text)
+		}
+		for _, q := range queries {
+			if (q.drivers == "" || strings.Contains(q.drivers, b.driver)) && !strings.Contains(q.text, " FOR ") {
+				text, args := b.withArguments(q.text)
+				check(text, args, q.locks == refused)
+			}
+		}
+		run(t.Context(), t, b.usual, "CREATE TABLE entry (id INT PRIMARY KEY)")
+		run(t.Context(), t, b.usual, "INSERT INTO entry SELECT a.id + 5 * b.id + 25 * c.id + 125 * d.id FROM account a, account b, account c, account d")
+		for _, list := range []string{"id", "count(*)", "sum(id)"} {
+			check("SELECT "+list+" FROM entry", nil, true)
+			check("SELECT "+list+" FROM entry WHERE id > 0", nil, true)
+		}
+		assert.Empty(t, w.take())
+	})
+}
+
+func TestRepeatableReadNeverReturnsInconsistentValues(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.usePreset2(t)
+		for way, query := range b.allWays(t, "SELECT n FROM account WHERE id = 2") {
+			assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
+				run(ctx, t, b.db, loadAccount)
+				b.commit(t, "UPDATE account SET n = n + 1 WHERE id IN (2, 3)")
+				assert.Contains(t, query(ctx), "row account:3", way)
+				return nil
+			}), tm.ErrLockConflict)
+		}
+
+		assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
+			snapshot := b.snapshot(ctx, t, true)
+			defer snapshot.Rollback()
+			b.commit(t, updateAccount)
+			assert.Regexp(t, "^7$|its snapshot may have", resultOf(snapshot.QueryContext(ctx, loadAccount)))
+			return nil
+		}))
+	})
+}
+
+func TestRepeatableReadNoticesOnlyRelevantWriters(t *testing.T) {
+	b := bankOnSQLite(t)
+	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+	const debit = "UPDATE account SET n = n - 1 WHERE id = 3"
+	twin := openBank(t, testDatabase{"twin", "sqlite", testenv.SQLite(t)}, b.nodes[0])
+	for name, c := range map[string]struct {
+		query string
+		write func(ctx context.Context) error
+		want  error
+	}{
+		"a debit of a counter that was read": {loadAccount, func(context.Context) error { return b.hold(t, debit).Commit(t.Context()) }, tm.ErrLockConflict},
+		"a debit of another column":          {"SELECT code FROM account WHERE id = 3", func(context.Context) error { return b.hold(t, debit).Commit(t.Context()) }, nil},
+		"a rollback":                         {loadAccount, func(context.Context) error { return b.hold(t, updateAccount).Rollback(t.Context()) }, nil},
+		"another database":                   {loadAccount, func(context.Context) error { return twin.hold(t, updateAccount).Commit(t.Context()) }, nil},
+		"its own write":                      {loadAccount, func(ctx context.Context) error { return inAutocommit(debit+";"+loadAccount+";"+debit)(ctx, b.db) }, nil},
+		"WithGlobalLocks": {loadAccount, func(context.Context) error {
+			return inAutocommit(updateAccount)(datasource.WithGlobalLocks(t.Context()), b.usual)
+		}, tm.ErrLockConflict},
+		"a debit under WithGlobalLocks": {loadAccount, func(context.Context) error {
+			return inAutocommit(debit)(datasource.WithGlobalLocks(t.Context()), b.usual)
+		}, tm.ErrLockConflict},
+		"a program without Qiao": {loadAccount, func(ctx context.Context) error {
+			run(t.Context(), t, b.usual, debit)
+			return inAutocommit(debit)(ctx, b.db)
+		}, tm.ErrLockConflict},
+		"an inner transaction": {loadAccount, func(ctx context.Context) error {
+			return b.tm.Run(ctx, tm.Options{Propagation: tm.RequiresNew}, func(ctx context.Context) error { return inAutocommit(debit)(ctx, b.db) })
+		}, tm.ErrCannotValidate},
+	} {
+		assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
+			run(ctx, t, b.db, fmt.Sprintf("%s AND id IN (SELECT 3 AS %q)", c.query, name)) // a new text, which gets no queue
+			return c.write(ctx)
+		}), c.want, name)
+	}
+}
+
+func TestOnlyOneOfTwoSkewedTransactionsCommits(t *testing.T) {
+	b := bankOnSQLite(t)
+	for range 20 {
+		var read, written, done sync.WaitGroup
+		read.Add(2)
+		written.Add(2)
+		var results [2]error
+		for i := range results {
+			done.Go(func() {
+				results[i] = b.repeatably(t, 0, func(ctx context.Context) error {
+					assert.NoError(t, inAutocommit(fmt.Sprint("SELECT n FROM account WHERE id = ", 1+i))(ctx, b.db))
+					read.Done()
+					read.Wait()
+					assert.NoError(t, inAutocommit(fmt.Sprint("UPDATE account SET n = n - 1 WHERE id = ", 2-i))(ctx, b.db))
+					written.Done()
+					written.Wait()
+					return nil
+				})
+			})
+		}
+		done.Wait()
+		assert.NotEqual(t, results[0] == nil, results[1] == nil, results)
+	}
+}
+
+func TestARepeatableAuditOfBusyRowsDoesNotStarve(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		defer b.keepWriting(t, func(int64) string {
+			return "UPDATE account SET n = n - 1 WHERE id = 1;UPDATE account SET n = n + 1 WHERE id = 3"
+		})()
+		for range 5 {
+			assert.NoError(t, b.repeatably(t, 3, func(ctx context.Context) error {
+				var sums [2]int
+				for i := range sums {
+					if err := b.db.QueryRowContext(ctx, fmt.Sprint("SELECT sum(n) FROM account WHERE owner = ", i+1)).Scan(&sums[i]); err != nil {
+						return err
+					}
+				}
+				assert.Equal(t, 600, sums[0]+sums[1])
+				return nil
+			}))
+		}
+	})
+}
+
+func TestRepeatableReadIsNeverWeakened(t *testing.T) {
+	b := bankOnSQLite(t)
+	query := func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.db) }
+	serve := func(h http.Handler) func(context.Context) error {
+		server := httptest.NewServer(h)
+		t.Cleanup(server.Close)
+		return func(ctx context.Context) error {
+			request, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, nil)
+			require.NoError(t, err)
+			if response, err := (&qiaohttp.Transport{Base: server.Client().Transport}).RoundTrip(request); err == nil {
+				assert.NoError(t, response.Body.Close())
+			}
+			return nil // The commit must fail even if the application ignores the error.
+		}
+	}
+	current := qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _ = query(r.Context()) }), qiaohttp.Config{})
+	callCurrent := serve(current)
+	callOlder := serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Set(carry.KeyCall, strings.Replace(r.Header.Get(carry.KeyCall), ";repeatable=1", "", 1))
+		current.ServeHTTP(w, r)
+	}))
+	callPlain := serve(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	callStarter := serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(carry.KeyReceipt, fmt.Sprint(xid.ID(r.Header.Get(xid.Key))))
+	}))
+
+	assert.NoError(t, b.repeatably(t, 0, callCurrent))
+	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error { return callPlain(datasource.AllowDirty(ctx)) }))
+	assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
+		defer b.commit(t, updateAccount)
+		return callCurrent(ctx)
+	}), tm.ErrLockConflict)
+
+	for name, fn := range map[string]func(context.Context) error{
+		"no middleware":              callPlain,
+		"a receipt without the note": callStarter,
+		"a query by an older SDK":    func(ctx context.Context) error { return callOlder(datasource.AllowDirty(ctx)) },
+		"no preset":                  func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.usual) },
+		"no reply": func(ctx context.Context) error {
+			carry.Pairs(ctx)
+			return nil
+		},
+	} {
+		attempts := 0
+		assert.ErrorIs(t, b.repeatably(t, 3, func(ctx context.Context) error {
+			attempts++
+			return fn(ctx)
+		}), tm.ErrCannotValidate, name)
+		assert.Equal(t, 1, attempts, name)
+	}
+
+	join := func(ctx context.Context) error { return b.tm.Run(ctx, tm.Options{RepeatableRead: true}, query) }
+	assert.NoError(t, b.repeatably(t, 0, join))
+	assert.ErrorIs(t, b.tm.Run(t.Context(), tm.Options{}, join), tm.ErrCannotValidate)
+	assert.ErrorIs(t, b.tm.Run(t.Context(), tm.Options{RepeatableRead: true, Propagation: tm.Supports}, query), tm.ErrCannotValidate)
+}
+
+func TestRepeatableReadRefusesQueriesUnderXA(t *testing.T) {
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b.useNumbered(t, 2, datasource.Config{Mode: datasource.XA})
+	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
+		assert.ErrorIs(t, b.db.QueryRowContext(ctx, loadAccount).Scan(new(int)), tm.ErrCannotValidate)
+		assert.Equal(t, "300", resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), loadAccount)))
+		return inAutocommit(updateAccount)(ctx, b.db)
+	}))
+}
