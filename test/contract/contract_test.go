@@ -168,10 +168,12 @@ func testCombination(t *testing.T, c combination, gaps gapList, total *tally) {
 		paused = append(paused, resume)
 	}
 	require.NotEmpty(t, paused, "no scenario of this combination matches %q", *onlyScenarios)
+	defer func() { // Even if the shop fails, end the open transactions. A prepared XA branch would block the cleanup.
+		for _, resume := range paused {
+			resume()
+		}
+	}()
 	s.runShop(s.causeEvent)
-	for _, resume := range paused {
-		resume()
-	}
 }
 
 // runScenario returns the result of a scenario. It repeats an attempt that was refused for a reason that no gap lists.

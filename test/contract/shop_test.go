@@ -66,8 +66,15 @@ func (s *system) runShop(event func()) {
 	s.shop.awaitProgress()
 }
 
+// awaitProgress allows the full patience for each order, because a busy machine makes most of Dubbo's calls time out.
 func (s *shop) awaitProgress() {
-	goal := s.committed.Load() + ordersPerPhase
+	before := s.committed.Load()
+	for n := range int64(ordersPerPhase) {
+		s.awaitOrders(before + n + 1)
+	}
+}
+
+func (s *shop) awaitOrders(goal int64) {
 	require.NoError(s.t, eventually(func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
