@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -35,6 +36,9 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		return nil, fmt.Errorf("datasource: %w", err)
 	}
 	if err := r.open(ctx); err != nil {
+		if errors.Is(err, ErrNoUndoTable) {
+			err = errdoc.NoUndoTable.Wrap(err)
+		}
 		return nil, errors.Join(err, r.close(), wrap.CloseConnector(inner))
 	}
 	r.logSetupWarnings(ctx, r.source.Warnings)
