@@ -2,7 +2,10 @@ package postgres
 
 import (
 	"database/sql/driver"
+	"errors"
 	"fmt"
+	"math"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -21,7 +24,8 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	length, scale := dialect.TypeSizes(c.Cast)
 	switch c.DatabaseType {
 	case "int2", "int4", "int8":
-		return dialect.CanonicalInteger(value)
+		integer, certain := dialect.CanonicalInteger(value)
+		return integer, certain && !overflows(c, value)
 	case "numeric":
 		if length == 0 { // the column keeps any scale, and its lock keys ignore trailing zeros
 			const ampleDigits = 40
@@ -59,14 +63,49 @@ func isSentAsText(given, plain any) bool {
 }
 
 // ConvertKey returns an SQL expression that makes the server convert a key value to
-// the form that column c stores. first is the number of its placeholder. Except for
-// an int64, it passes the argument on with its original Go type, because pgx chooses
+// the form that column c stores. first is the number of its placeholder. Unless
+// needsText applies, it passes the argument on with its original Go type, because pgx chooses
 // the encoding of a time.Duration or a net.IP by that type.
 func (d *Dialect) ConvertKey(c schema.Column, given any, first int) dialect.Statement {
-	if _, isInteger := given.(int64); isInteger {
-		// Send integers as text. The value may be a literal for a column type that pgx cannot encode an integer as.
-		given = dialect.Text(given)
+	if needsText(c, given) {
+		given = dialect.Text(dialect.Plain(given))
 	}
 	expression := strings.Replace(image.SelectArgument(d.ID(), c), d.Placeholder(1), d.Placeholder(first), 1)
 	return dialect.Statement{SQL: expression, Args: []any{given}}
+}
+
+// needsText reports whether a value is a number that pgx may be unable to encode as the type of c. In the statement it
+// can have another type, because it is a literal or has a cast.
+func needsText(c schema.Column, given any) bool {
+	switch given.(type) {
+	case int64, uint64:
+		return true
+	case float64:
+		if c.DatabaseType == "bpchar" {
+			return true
+		}
+	}
+	return overflows(c, dialect.Plain(given))
+}
+
+var integerBits = map[string]int{"int2": 16, "int4": 32, "int8": 64}
+
+// overflows reports whether c is an integer column, and value is a number outside of its range. PostgreSQL compares
+// the column with such a number, but refuses to convert the number.
+func overflows(c schema.Column, value any) bool {
+	bits := integerBits[c.DatabaseType]
+	if bits == 0 {
+		return false
+	}
+	switch value := value.(type) {
+	case int64:
+		sign := value >> (bits - 1)
+		return sign != 0 && sign != -1
+	case float64:
+		limit := math.Ldexp(1, bits-1)
+		return math.IsNaN(value) || math.Trunc(value) < -limit || value >= limit
+	}
+	whole, _, _ := strings.Cut(dialect.Text(value), ".")
+	_, err := strconv.ParseInt(whole, 10, bits)
+	return errors.Is(err, strconv.ErrRange)
 }

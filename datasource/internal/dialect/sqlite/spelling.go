@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"math"
 	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -34,6 +35,9 @@ var maybeNumber = regexp.MustCompile(`^[[:space:]]*[+-]?[\d.]+([eE][+-]?\d+)?[[:
 // ConvertKey returns an expression that converts a key value as the column's type affinity would. A plain CAST is not
 // enough, because a numeric affinity converts a value only if the result equals the original.
 func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statement {
+	if large, ok := given.(uint64); ok && large > math.MaxInt64 {
+		given = float64(large) // SQLite reads such a literal as a REAL.
+	}
 	var stored string
 	switch affinityOf(c) {
 	case "TEXT":
