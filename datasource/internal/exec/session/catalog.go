@@ -25,6 +25,9 @@ func (s *Session) Catalog() Catalog { return Catalog{s} }
 // ReadOnly tells package meta to leave out the queries that a read-only transaction rejects.
 func (q Catalog) ReadOnly() bool { return q.session.tx.readOnly }
 
+// OnlyReads tells package meta that the statement changes no rows, so that a read-only definition is enough.
+func (q Catalog) OnlyReads() bool { return !q.session.ServesWrite }
+
 // Query runs a catalogue query. If it needs a side connection and that fails, for example because the server allows no
 // more connections, it falls back to the session's own connection; see TakeCatalogSnapshot.
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {

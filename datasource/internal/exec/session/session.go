@@ -7,6 +7,7 @@ package session
 
 import (
 	"context"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/config"
@@ -28,6 +29,8 @@ type Session struct {
 	Caps    dialect.Capabilities
 	// ServesWrite is true if AT's queries are currently running on behalf of a statement that writes; see OwnText.
 	ServesWrite bool
+	// CallBegan is when the application's current call began. A call may be a batch of statements.
+	CallBegan time.Time
 
 	settings Settings
 	tx       transaction
