@@ -95,7 +95,7 @@ type Cache struct {
 // PostgreSQL, and the schema version on SQLite.
 type tableName struct {
 	schema, table, path string
-	// readOnly marks a definition for MySQL's read-only transactions. They reject the EXPLAIN of a write, so they cannot
+	// readOnly marks a definition for MySQL's read-only transactions and sessions. They reject the EXPLAIN of a write, so they cannot
 	// find missing privileges or hidden triggers, and their definition must never serve a write.
 	readOnly bool
 }
@@ -167,7 +167,41 @@ func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Dur
 // was slow to read may be older (see readTimeFactor). Otherwise lookupMaxAge reads
 // the table, or waits for a read that another caller has started.
 func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
-	n.readOnly = c.dialect == schema.MySQL && isReadOnly(conn)
+	session, ok := conn.(readingSession)
+	if !ok || c.dialect != schema.MySQL {
+		return c.lookupEntry(ctx, conn, maxAge, n)
+	}
+	n.readOnly = false
+	forReads := n
+	forReads.readOnly = true
+	if session.ReadOnly() || (session.OnlyReads() && c.has(forReads, maxAge) && !c.has(n, maxAge)) {
+		return c.lookupEntry(ctx, conn, maxAge, forReads)
+	}
+	t, err := c.lookupEntry(ctx, conn, maxAge, n)
+	if session.OnlyReads() && sqlerr.ReadOnly(err) { // The whole session or server is read-only.
+		return c.lookupEntry(ctx, conn, maxAge, forReads)
+	}
+	return t, err
+}
+
+// readingSession is implemented by a Queryer that knows whether a read-only definition will do; see tableName.
+type readingSession interface {
+	// ReadOnly reports whether the transaction was begun as read-only.
+	ReadOnly() bool
+	// OnlyReads reports whether the statement that needs the table changes no rows.
+	OnlyReads() bool
+}
+
+// has reports whether the cache holds a current entry for n, or is reading one.
+func (c *Cache) has(n tableName, maxAge time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[n]
+	return e != nil && !e.expired(maxAge)
+}
+
+// lookupEntry implements lookupMaxAge for one cache key.
+func (c *Cache) lookupEntry(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
 	if c.catalogue.versionQuery != "" {
 		rows, err := conn.Query(ctx, c.catalogue.versionQuery)
 		if err != nil {
@@ -383,15 +417,6 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.
 	return t, err
 }
 
-// isReadOnly reports whether conn says that its transaction is read-only.
-func isReadOnly(conn Queryer) bool {
-	if p, ok := conn.(*prefetcher); ok {
-		conn = p.conn
-	}
-	session, ok := conn.(interface{ ReadOnly() bool })
-	return ok && session.ReadOnly()
-}
-
 // isUnusableTable reports whether err is a definite result from the catalogue (the table is missing or unusable), rather than
 // a failure to read the catalogue.
 func isUnusableTable(err error) bool {
@@ -408,7 +433,7 @@ func (n tableName) String() string {
 // noTableError, noPrimaryKeyError and notATableError wrap the corresponding errors with advice on how to fix the
 // problem.
 func noTableError() error {
-	return fmt.Errorf("%w: check the name and the current database", ErrNoTable)
+	return fmt.Errorf("%w: check the name and the current database, and the user's privileges", ErrNoTable)
 }
 
 func noPrimaryKeyError() error {

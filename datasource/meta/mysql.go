@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
@@ -64,6 +65,11 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 	t.Columns, t.Defaults, err = readMySQLColumns(ctx, conn, n)
 	if err != nil {
 		return nil, err
+	}
+	for _, name := range t.PrimaryKey {
+		if c, visible := t.Column(name); !visible || c.Opaque {
+			return nil, sqlparse.Refuse("this user may not read the key column "+name+" of table "+t.Name, "GRANT SELECT on that column")
+		}
 	}
 	for _, c := range t.Columns {
 		if c.Opaque { // The user may not read this column, so an UPDATE of it could not be undone.

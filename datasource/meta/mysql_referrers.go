@@ -279,7 +279,7 @@ func keysExplainOpenedTables(ctx context.Context, conn *prefetcher, n tableName,
 		}
 	}
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	counter := openCounter{conn: conn}
+	counter := openCounter{conn: conn, readOnly: n.readOnly}
 	opened := counter.countOpenedTables(ctx, "DELETE FROM "+table, "UPDATE "+table+" SET "+strings.Join(assignments, ", "))
 	deleteExplained := opened[0] == int64(1+len(onDelete))
 	updateExplained := opened[1] == int64(1+len(onUpdate))

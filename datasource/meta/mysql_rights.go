@@ -7,6 +7,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // mysqlRightsQuery returns the user's name, the columns that the user may not insert, the ON UPDATE columns that the
@@ -82,5 +83,5 @@ func expectRights(conn *prefetcher, n tableName) {
 func isDenial(err error) bool {
 	const syntaxOrAccess = "42000"
 	var e *mysql.MySQLError
-	return errors.As(err, &e) && string(e.SQLState[:]) == syntaxOrAccess
+	return errors.As(err, &e) && string(e.SQLState[:]) == syntaxOrAccess && !sqlerr.Transient(err)
 }

@@ -2,13 +2,12 @@ package meta
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/go-sql-driver/mysql"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // The catalogue hides triggers and foreign keys from users with few privileges. This file detects them indirectly.
@@ -22,7 +21,7 @@ import (
 // hazards (reasons to refuse a statement). MariaDB may hide cascades and MySQL may
 // hide triggers, so at most one of the two searches runs.
 func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table) ([]schema.Hazard, error) {
-	counter := openCounter{conn: prefetching(conn)}
+	counter := openCounter{conn: prefetching(conn), readOnly: n.readOnly}
 	switch {
 	case g.hidesCascades():
 		hazards := counter.hiddenCascades(ctx, n, t)
@@ -43,6 +42,8 @@ func (g grants) hidesTriggers(table string) bool { return !g.mariaDB && !g.has("
 type openCounter struct {
 	conn *prefetcher
 	err  error
+	// readOnly is set if the session cannot explain writes. All counts are then unknown.
+	readOnly bool
 	// countsTriggers is set if the server has separate counters for tables with triggers, as MySQL does from 9.1 on.
 	// sawTriggers is set if these counters have increased.
 	countsTriggers, sawTriggers bool
@@ -147,7 +148,7 @@ const openCountersQuery = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_o
 
 // measure runs EXPLAIN once for each statement, and returns the number of tables that each has opened.
 func (oc *openCounter) measure(ctx context.Context, statements []string) []int64 {
-	if len(statements) == 0 || isReadOnly(oc.conn) {
+	if len(statements) == 0 || oc.readOnly {
 		return make([]int64, len(statements))
 	}
 	explain := func(statement string) request { return request{sql: "EXPLAIN " + statement + " WHERE FALSE LIMIT 1"} }
@@ -195,23 +196,21 @@ func (oc *openCounter) readCounters(ctx context.Context) map[string]int64 {
 }
 
 // ignoreRefusal returns nil if err is an error response from a MySQL server or proxy, which is taken to mean that it
-// does not support or allow the query. It returns all other errors unchanged, as well as lock wait timeouts, deadlocks
-// and interruptions.
+// does not support or allow the query. It returns all other errors unchanged, as well as transient errors and those of
+// a read-only session, because the cache must not remember these as "nothing found".
 func ignoreRefusal(err error) error {
-	const (
-		lockWaitTimeout  = 1205
-		deadlock         = 1213
-		queryInterrupted = 1317
-		statementTimeout = 1969 // MariaDB
-		queryTimeout     = 3024 // MySQL
-	)
-	var refusal *mysql.MySQLError
-	if !errors.As(err, &refusal) {
-		return err
-	}
-	switch refusal.Number {
-	case lockWaitTimeout, deadlock, queryInterrupted, statementTimeout, queryTimeout:
+	if sqlerr.MySQLNumber(err) == 0 || sqlerr.Transient(err) || isReadOnlyError(err) {
 		return err
 	}
 	return nil
+}
+
+// isReadOnlyError is like sqlerr.ReadOnly, but excludes the other options that share the error number of --read-only,
+// such as --skip-grant-tables.
+func isReadOnlyError(err error) bool {
+	const optionPrevents = 1290
+	if sqlerr.MySQLNumber(err) == optionPrevents {
+		return strings.Contains(err.Error(), "read-only")
+	}
+	return sqlerr.ReadOnly(err)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // maxBatch is the maximum number of queries in one round trip. It keeps a batch within any packet size limit.
@@ -97,7 +99,9 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 		args[i] = r.args
 	}
 	answers, err := p.conn.(batcher).QueryBatch(ctx, queries, args)
-	if !errors.Is(err, errors.ErrUnsupported) && ignoreRefusal(err) != nil {
+	const tooManyPrepared = 1461 // single queries may need no prepared statement
+	cannotBatch := errors.Is(err, errors.ErrUnsupported) || sqlerr.MySQLNumber(err) == tooManyPrepared
+	if !cannotBatch && ignoreRefusal(err) != nil {
 		return err
 	}
 	// If the error cannot be attributed to one query, give up batching. Query then

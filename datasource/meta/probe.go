@@ -168,7 +168,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 	w := first
 	for !w.readAt.After(o.at) {
 		agrees, err := w.agrees(ctx, current, o)
-		if err != nil {
+		if err != nil && !sqlerr.ReadOnly(err) { // A read-only session cannot verify a writer's definition, so it reloads.
 			return false, fmt.Errorf("check the schema of table %s: %w", w.name, err)
 		}
 		if agrees {

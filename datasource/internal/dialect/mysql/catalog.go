@@ -18,7 +18,10 @@ import (
 // IsTemporary reports whether a name refers to a temporary table of the session.
 func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, table string) (bool, error) {
 	rows, err := s.Query(ctx, "SHOW CREATE TABLE "+d.QuoteTable(schemaName, table))
-	// Ignore the error. If the table does not exist, the later lookup reports a better one.
+	if sqlerr.Transient(err) {
+		return false, err
+	}
+	// Ignore other errors. If the table does not exist, the later lookup reports a better one.
 	if err != nil {
 		return false, nil
 	}
@@ -36,6 +39,9 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 		writes, calls := sqlparse.Body(schema.MySQL, overload.Body)
 		if overload.Hidden && !overload.Writes {
 			writes, err = d.probeHiddenFunction(ctx, q, scratch, call)
+			if sqlerr.Transient(err) { // After a refusal, a preset or a saga's step would run the statement unprotected.
+				return f, wrap.NotRepeatable(err)
+			}
 			if err != nil {
 				return f, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the function's text to this user, "+
 					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))

@@ -72,6 +72,8 @@ func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.
 func readFunction(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
 	function, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
 	if err != nil {
+		// Only a hidden body needs a side connection, and a hidden body may read tables.
+		function.Reads = errors.Is(err, sidepool.ErrUnavailable)
 		return function, err
 	}
 	if s.Source.LockReads {

@@ -41,7 +41,7 @@ const (
 
 // CannotLock reports whether a statement may still run without read locks after LockReads has failed with err. It also
 // returns true for errors of the statement itself, which simply occur again in that run. It returns false for transient
-// errors such as deadlocks and lock conflicts.
+// errors such as deadlocks, timeouts and lock conflicts.
 func CannotLock(d dialect.Dialect, err error) bool {
 	if plan.IsRefusal(err) || sqlerr.IsAny(err, errMoreRows, image.ErrUnlockable, image.ErrValue, attempt.ErrOtherTable, rm.ErrNotActive) {
 		return true
@@ -52,6 +52,12 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	class := d.Classify(err)
 	state := sqlerr.SQLState(err)
 	serverCondition := strings.HasPrefix(state, "5") && state != tooManyColumns
+	// MySQL reports timeouts and interruptions as errors of the statement. Its sort buffer, however, may be too small
+	// only because of the hidden columns.
+	const outOfSortMemory = 1038
+	if sqlerr.Transient(err) && sqlerr.MySQLNumber(err) != outOfSortMemory {
+		return false
+	}
 	transient := class.Is(dialect.Deadlock) || errors.Is(err, rm.ErrLockConflict) || serverCondition
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
