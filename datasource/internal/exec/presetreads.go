@@ -13,7 +13,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
-	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/rm"
@@ -49,7 +48,7 @@ var (
 // returns unrelated errors to the caller.
 func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) (bool, error) {
 	if obstacle != nil {
-		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax) || errors.Is(obstacle, sidepool.ErrUnavailable)
+		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax)
 		if !preventsLocks {
 			return false, obstacle
 		}
