@@ -26,6 +26,9 @@ type catalogue struct {
 	view func(context.Context, Queryer, tableName) ([][]any, error)
 	// functionsQuery is the query for the stored functions with a given name.
 	functionsQuery string
+	// versionsQuery is the query of FunctionVersionOf. For each overload, it returns a text that changes with the
+	// definition, whether the body is hidden, and whether a snapshot shows a replaced definition.
+	versionsQuery string
 	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
 	// EffectsOf uses.
 	bodiesQuery, allBodiesQuery string
@@ -48,12 +51,12 @@ var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
 		rights: mysqlRightsHazards, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery, callersQuery: mysqlCallersQuery,
-		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable,
+		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
 	},
 	schema.PostgreSQL: {
 		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView, functionsQuery: postgresFunctionsQuery,
 		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, callersQuery: postgresCallersQuery,
-		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable,
+		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
 	},
 	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }

@@ -35,6 +35,11 @@ func NoTable(err error) bool {
 	}.matches(err)
 }
 
+// NoFunction reports whether err says that a stored function does not exist, or that MySQL hides it from the user.
+func NoFunction(err error) bool {
+	return errorClass{mysql: []uint16{1305, 1370, 1630}, states: []string{"42883", "3F000"}}.matches(err)
+}
+
 // Denied reports whether err says that a privilege on a table is missing.
 func Denied(err error) bool {
 	return errorClass{mysql: []uint16{1142}, states: []string{"42501"}}.matches(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // Limits of a functionCache.
@@ -30,7 +31,9 @@ type functionCache struct {
 
 type cachedFunction struct {
 	dialect.Function
-	readAt time.Time
+	// version is the digest of the definition, or "" for a built-in function. checkedAt is when it was last current.
+	version           string
+	readAt, checkedAt time.Time
 }
 
 func (f *functionCache) clear() {
@@ -39,53 +42,98 @@ func (f *functionCache) clear() {
 	clear(f.known)
 }
 
+func (f *functionCache) get(call sqlparse.Call) (_ cachedFunction, found bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	cached, found := f.known[call]
+	return cached, found && time.Since(cached.readAt) < functionTTL
+}
+
+func (f *functionCache) put(call sqlparse.Call, function cachedFunction) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.known == nil || len(f.known) >= maxFunctions { // a full cache is simply emptied
+		f.known = map[sqlparse.Call]cachedFunction{}
+	}
+	f.known[call] = function
+}
+
+// NoteError must be called with the error of each statement. The cache takes a missing function for a built-in one, and
+// must forget that before a migration creates the function.
+func (c *Cache) NoteError(err error) {
+	if sqlerr.NoFunction(err) {
+		c.functions.clear()
+	}
+}
+
 // Function returns the effects of a called function. It reads them from the catalogue, and caches them for functionTTL.
+// A migration can replace a stored function, so its version is checked once in each call of the application.
 func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
-	cache := &c.functions
-	cache.mu.Lock()
-	cached, found := cache.known[call]
-	cache.mu.Unlock()
-	if found && time.Since(cached.readAt) < functionTTL {
+	cached, found := c.functions.get(call)
+	if found && (cached.version == "" || cached.checkedAt.After(s.CallBegan)) {
 		return cached.Function, nil
 	}
 
-	function, err := readFunction(ctx, s, call)
+	// Read the version first, so that a migration during readFunction shows up as a change.
+	now := time.Now()
+	version, catalog, err := currentVersion(ctx, s, call)
+	if err != nil {
+		return dialect.Function{}, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
+	}
+	if found && version == cached.version {
+		cached.checkedAt = now
+		c.functions.put(call, cached)
+		return cached.Function, nil
+	}
+
+	function, err := readFunction(ctx, s, catalog, call)
 	if err != nil {
 		return function, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}
-	if function.Suspect {
+	alreadyWarned := found && cached.Suspect
+	if function.Suspect && !alreadyWarned {
 		s.Source.Warnings.WarnContext(ctx, "the function "+call.Name+" may change rows, which a rollback does not restore",
 			"remedy", "run its statements one by one, or, "+function.Remedy)
 	}
-
-	cache.mu.Lock()
-	defer cache.mu.Unlock()
-	if cache.known == nil || len(cache.known) >= maxFunctions { // a full cache is simply emptied
-		cache.known = map[sqlparse.Call]cachedFunction{}
-	}
-	cache.known[call] = cachedFunction{function, time.Now()}
+	c.functions.put(call, cachedFunction{Function: function, version: version, readAt: now, checkedAt: now})
 	return function, nil
+}
+
+// currentVersion returns the digest of a function's definition, and a connection that sees this definition.
+func currentVersion(ctx context.Context, s *session.Session, call sqlparse.Call) (string, meta.Queryer, error) {
+	version, err := meta.FunctionVersionOf(ctx, s.Catalog(), s.Dialect.ID(), call)
+	if err != nil || !version.Outdated {
+		return version.Digest, s.Catalog(), err
+	}
+	version, err = meta.FunctionVersionOf(ctx, s.Outside(), s.Dialect.ID(), call)
+	return version.Digest, s.Outside(), err
 }
 
 // readFunction reads the effects of a function from the catalogue. It reads the details that protected queries need
 // only if the data source protects its queries.
-func readFunction(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
-	function, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
+func readFunction(ctx context.Context, s *session.Session, catalog meta.Queryer, call sqlparse.Call) (dialect.Function, error) {
+	function, err := s.Dialect.Function(ctx, catalog, s.Source.Side.Try, call)
 	if err != nil {
-		// Only a hidden body needs a side connection, and a hidden body may read tables.
-		function.Reads = errors.Is(err, sidepool.ErrUnavailable)
+		// A hidden body may read tables.
+		function.Reads = isUntested(s, err)
 		return function, err
 	}
 	if s.Source.LockReads {
-		function.Reads, err = meta.FunctionReads(ctx, s.Catalog(), s.Dialect.ID(), call)
+		function.Reads, err = meta.FunctionReads(ctx, catalog, s.Dialect.ID(), call)
 		if err != nil {
 			return function, err
 		}
 	}
 	if s.Source.PresetReads {
-		function.Effects, err = meta.EffectsOf(ctx, s.Catalog(), s.Dialect.ID(), call)
+		function.Effects, err = meta.EffectsOf(ctx, catalog, s.Dialect.ID(), call)
 	}
 	return function, err
+}
+
+// isUntested reports whether err means that there was no side connection on which to test a function with a hidden
+// body. Only MySQL and MariaDB (ScanLocks) hide bodies.
+func isUntested(s *session.Session, err error) bool {
+	return s.Caps.ScanLocks && errors.Is(err, sidepool.ErrUnavailable)
 }
 
 // Calls summarizes the possible effects of the functions that a statement calls.
@@ -117,7 +165,7 @@ func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse
 	calls := st.Calls // grows as the loop finds nested calls
 	for i := 0; i < len(calls); i++ {
 		f, err := c.Function(ctx, s, calls[i])
-		notInspected := errors.Is(err, sidepool.ErrUnavailable)
+		notInspected := isUntested(s, err)
 		if err != nil && !notInspected {
 			return Calls{}, err
 		}
