@@ -3,24 +3,22 @@ package qiao
 import (
 	"context"
 	"net/http"
-	"reflect"
-	"runtime"
 
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/errdoc"
+	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // This file warns about two mistakes that are common when an existing service adopts Qiao: limiting the pool with
 // SetMaxOpenConns, and sending an HTTP request without the transaction's context. Neither mistake causes an error.
 
-// enterTransaction calls work, which is the application's code in a global transaction. The function also serves as a
-// marker on the call stack: transactionOnStack looks for its frame to find out whether the running code should have a
-// transaction's context.
+// enterTransaction calls work, which is the application's code in a global transaction. It marks the call
+// stack, so that requests and queries without the transaction's context can be noticed.
 func enterTransaction(ctx context.Context, a *App, work func()) {
 	a.poolCheck.Do(func() { a.checkPoolLimits(ctx) })
-	work()
+	txstack.Run(work)
 }
 
 // checkPoolLimits logs a warning for each AT database on which SetMaxOpenConns has set a limit. It runs at the first
@@ -52,7 +50,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	// AllowLocal and tm.Suspend store an empty XID in the context. Such a context lacks a transaction on purpose, so it
 	// causes no warning.
 	lacksXID := r.Context().Value(xid.ContextKey) == nil
-	if mayWrite(r) && lacksXID && transactionOnStack() {
+	if mayWrite(r) && lacksXID && txstack.Inside() {
 		t.app.warnOfLostContext(r)
 	}
 	return t.Transport.RoundTrip(r)
@@ -64,23 +62,6 @@ func mayWrite(r *http.Request) bool {
 		return r.URL != nil
 	}
 	return false
-}
-
-// transactionOnStack reports whether enterTransaction is on the current goroutine's call stack.
-func transactionOnStack() bool {
-	marker := runtime.FuncForPC(reflect.ValueOf(enterTransaction).Pointer()).Name()
-	var callers [128]uintptr
-	depth := runtime.Callers(0, callers[:])
-	frames := runtime.CallersFrames(callers[:depth])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == marker {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
 }
 
 // warnOfLostContext logs that r was sent without its transaction's context. It logs only once for each route (method,
