@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
@@ -38,6 +39,7 @@ type write struct {
 	before, after image.Image
 	statement     *sqlparse.Statement
 	targets       []plan.Target
+	at            time.Time
 	// keptColumns lists the columns that the statement assigns, but that keep their values because an argument is NULL.
 	keptColumns []string
 	// rereads lists the transaction's reads of rows that it had already changed, between this write and the next.
@@ -46,7 +48,7 @@ type write struct {
 
 // logWrite appends the write for a change that Record has just added.
 func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
-	w := write{table: table, before: before, after: after, statement: r.Statement, targets: r.Targets}
+	w := write{table: table, before: before, after: after, statement: r.Statement, targets: r.Targets, at: time.Now()}
 	isNull := func(v sqlparse.Value) bool {
 		if v.Kind == sqlparse.ValueParam {
 			return dialect.Plain(r.Args[v.Param]) == nil
