@@ -1,6 +1,6 @@
 // Package callfault injects faults into the calls that a transaction makes. It lets server/txtest lose replies, repeat
 // calls and delay replies without any change to the application. It also notifies txtest of calls that succeed without
-// a receipt, the reply header that lists the work of the called service.
+// a receipt, the reply header that lists the work of the called service, and of queries that have lost their context.
 //
 // A test installs a [Plan] with [Install], and the SDK calls [Inject] before each call. A plan applies only to the
 // transactions of one coordinator, so tests can run in parallel. Outside of tests no plan is installed, and each hook
@@ -54,8 +54,8 @@ var errReplyLost = errors.New("txtest has lost the reply")
 
 var (
 	// installed is set once any hook has been installed. Until then, the hooks skip their lookups.
-	installed                     atomic.Bool
-	plans, holds, receiptWatchers sync.Map // keyed by the coordinator's address
+	installed                                   atomic.Bool
+	plans, holds, receiptWatchers, loadWatchers sync.Map // keyed by the coordinator's address
 )
 
 // Install applies a plan to the transactions of the coordinator at an address, until remove is called.
@@ -125,5 +125,20 @@ func NoReceipt(ctx context.Context, name string) {
 	address, _, _ := xid.Parse(xid.Owner(ctx))
 	if missing, ok := receiptWatchers.Load(address); ok {
 		missing.(func(string))(name)
+	}
+}
+
+// WatchLoads registers the callback lost, until remove is called. [LostLoad] invokes it for the transactions of the
+// coordinator at address.
+func WatchLoads(address string, lost func(query string)) (remove func()) {
+	loadWatchers.Store(address, lost)
+	return func() { loadWatchers.Delete(address) }
+}
+
+// LostLoad records that transaction x overwrites a column which it has queried without its context.
+func LostLoad(x, query string) {
+	address, _, _ := xid.Parse(x)
+	if lost, ok := loadWatchers.Load(address); ok {
+		lost.(func(string))(query)
 	}
 }

@@ -59,6 +59,7 @@ func Start(t testing.TB) *Coordinator {
 	remove := callfault.Install(c.Address, c.injector.faultForCall)
 	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	removeWatch := callfault.WatchReceipts(c.Address, c.injector.noteNoReceipt)
+	t.Cleanup(callfault.WatchLoads(c.Address, c.injector.noteLostLoad))
 	t.Cleanup(func() {
 		remove()
 		removeHold()

@@ -149,6 +149,8 @@ type observed struct {
 	// unverified lists the calls that succeeded without a receipt, the header that
 	// Qiao's middleware adds to a reply.
 	unverified []unverifiedCall
+	// lostLoads lists the queries that ran without the context of a transaction which then overwrote their columns.
+	lostLoads []string
 	// injected is true if the run reached the point of its fault.
 	injected bool
 	// resumed is true if a saga ended with an unknown outcome, so that the coordinator asked its application to

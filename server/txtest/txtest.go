@@ -68,7 +68,8 @@ type Flow struct {
 // changed. These checks fail the test only if the process has a client with client.Config.Preset. Otherwise their
 // findings are logged. A call that succeeds without a receipt, the header that
 // Qiao's middleware adds to each reply, points to a forgotten middleware. It fails
-// the test with preset 2, and is otherwise logged.
+// the test with preset 2, and is otherwise logged. With preset 2, the test also fails if a transaction overwrites a
+// column that it has loaded without its context.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
 	c.exclusive.Lock()
@@ -82,6 +83,7 @@ func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 		t.Errorf("txtest: %v", err)
 		return
 	}
+	k.checkLoads()
 	// The stricter checks come last, so that their runs cannot affect the verdict of the others.
 	if !k.clean.hasPreset {
 		k.t = advisory{t}

@@ -1,0 +1,83 @@
+package exec
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/internal/txstack"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Preset 2 prevents a lost update only if the query that loads the value has the transaction's context. This file warns
+// about a "lost load": a query without that context, whose value the same goroutine then overwrites with the context.
+// A query without the context is not reported by itself, because it may fill a cache of settings.
+
+// noteLoad remembers a query that runs outside of any global transaction, unless its context says that this is intended.
+func (c *Conn) noteLoad(ctx context.Context, scope Scope, query string) {
+	if scope.XID != "" || !c.source.CommittedReads {
+		return
+	}
+	if verb := sqlparse.Verb(c.dialect.ID(), query); verb != "SELECT" && verb != "WITH" {
+		return
+	}
+	allowsDirty := sqlctx.AllowsDirty(ctx) || (c.tx != nil && c.tx.allowsDirty)
+	if allowsDirty || ctx.Value(xid.ContextKey) != nil || sqlctx.IsBookkeeping(ctx) {
+		return
+	}
+	txstack.NoteLoad(c.source.ResourceID, query)
+}
+
+// reportLostLoads reports the lost loads of a branch to the log and to txtest. Call it before the branch's rows are
+// noted as held.
+func (t *Tx) reportLostLoads(ctx context.Context) {
+	s := t.conn.source
+	for _, load := range txstack.Loads() {
+		if load.ResourceID != s.ResourceID {
+			continue
+		}
+		st, err := t.conn.parseCached(load.SQL)
+		if err != nil || st.Reads == nil {
+			continue
+		}
+		column := t.overwrittenColumn(st.Reads, load.At)
+		if column == "" {
+			continue
+		}
+		statement := protocol.Truncate(st.Reads.Summary, maxLoggedQuery)
+		callfault.LostLoad(t.state.Scope().XID, statement)
+		if alreadyWarned := s.warnedLoads.update(statement, true /* member */); alreadyWarned {
+			continue
+		}
+		s.Warnings.WarnContext(ctx, "a global transaction overwrites a column that it has loaded without its context, so it can lose an update",
+			"column", column, "statement", statement, "resource", protocol.HideCredentials(s.ResourceID),
+			"remedy", "pass the transaction's context to the query (in GORM, with WithContext); "+
+				"if no write depends on it, pass a context of datasource.AllowDirty")
+	}
+}
+
+// overwrittenColumn returns a column, as "table.column", that a query has returned at loadedAt and that the transaction
+// has since overwritten without protection. It returns "" if there is none.
+func (t *Tx) overwrittenColumn(reads *sqlparse.Reads, loadedAt time.Time) string {
+	var tables []*sqlparse.Statement
+	for _, sel := range reads.Selects {
+		if !sel.Counts {
+			tables = append(tables, sel.Tables...)
+		}
+	}
+	for o := range t.journal.OverwritesAfter(loadedAt) {
+		returns := func(from *sqlparse.Statement) bool {
+			otherSchema := from.Schema != "" && o.Table.Schema != "" && from.Schema != o.Table.Schema
+			return !otherSchema && strings.EqualFold(from.Table, o.Table.Name) && reads.Returns(from.Qualifier(), o.Column)
+		}
+		if slices.ContainsFunc(tables, returns) && !t.locks.Guards(o.Table, o.Row) {
+			return o.Table.Name + "." + o.Column
+		}
+	}
+	return ""
+}
