@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/tracing"
+	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -154,7 +155,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	bound, cancel := tx.Bind(ctx)
 	defer cancel()
 	tracker := &usageTracker{Context: bound}
-	err = fn(tracker)
+	txstack.Run(func() { err = fn(tracker) })
 	if err == nil && !tracker.used.Load() {
 		m.warnUnusedOnce.Do(func() {
 			m.log.WarnContext(ctx, "nothing took part in a global transaction: "+

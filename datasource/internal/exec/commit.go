@@ -90,6 +90,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	t.schema.Forget() // COMMIT releases the table locks on which the schema checks rely.
 	undoErr, commitErr := t.writeUndoAndCommit(ctx, xid, id)
 	if undoErr == nil && commitErr == nil {
+		t.reportLostLoads(ctx)
 		if c.source.LockReads {
 			// Remember these locks, so that a later query of the global transaction
 			// need not request them again.

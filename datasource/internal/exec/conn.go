@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
@@ -63,6 +64,7 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	if scope.Tolerant {
 		scope, err = c.enterTolerant(ctx, scope, query)
 	}
+	c.noteLoad(ctx, scope, query)
 	if !scope.Protected() {
 		c.lastWrite = nil
 		c.followManualControl(query)
@@ -119,6 +121,7 @@ func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Resu
 // and makes the global commit wait for them if they write. The caller must end the returned operation, which may be
 // nil.
 func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
+	c.session.CallBegan = time.Now()
 	writes := slices.ContainsFunc(statements, func(r Request) bool { return plan.Writes(r.Parsed) })
 	if err := c.source.Watch.Admit(scope.XID, writes); err != nil {
 		return nil, err
@@ -146,6 +149,7 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 	}
 
 	// The following applies even if the statement has failed.
+	c.source.schemas.NoteError(err)
 	isSessionCommand := r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0 // such as SET
 	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || isSessionCommand) {
 		// The statement may have changed the session's role or search path. Forget the schema checks, so that the next
