@@ -3,6 +3,9 @@ package datasource
 import (
 	"runtime"
 	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/internal/migration"
+	"github.com/qiao-tx/qiao/internal/txstack"
 )
 
 // migrationTools are the packages whose writes strict mode accepts, although it
@@ -22,4 +25,32 @@ func inMigration(stack []runtime.Frame) bool {
 // inTransactionManager reports whether the stack passes through the transaction manager, as in tm.Run and tm.Go.
 func inTransactionManager(stack []runtime.Frame) bool {
 	return slices.ContainsFunc(stack, func(f runtime.Frame) bool { return inPackages(f, sdkPathPrefix+"tm") })
+}
+
+// versionWritesPerDDL is how many writes may record a migration's version. Some tools delete the old version first.
+const versionWritesPerDDL = 2
+
+// NoteDDL inspects a text that has run outside of a global transaction. earlier holds the DDL of its local transaction,
+// and the result adds the DDL of the text. datasource/pgx calls it too.
+func (s *strictConnector) NoteDDL(query string, earlier migration.DDL) migration.DDL {
+	found := migration.Classify(s.dialect, query, earlier)
+	if found == 0 || txstack.Inside() {
+		return earlier
+	}
+	if found.Has(migration.Lasting) {
+		s.versionWritesLeft.Store(versionWritesPerDDL)
+	}
+	return earlier | found
+}
+
+// admitsAsMigration reports whether a write is part of a script with one-time DDL, or records the version after DDL
+// that ran in another local transaction. allKnown is false if it may write further tables.
+func (s *strictConnector) admitsAsMigration(query string, tables []string, allKnown bool) bool {
+	if txstack.Inside() {
+		return false
+	}
+	if migration.Classify(s.dialect, query, 0).Has(migration.OneTime) {
+		return true
+	}
+	return allKnown && migration.RecordsVersion(tables) && s.versionWritesLeft.Add(-1) >= 0
 }

@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
+	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/errdoc"
@@ -64,6 +66,8 @@ type strictConnector struct {
 	refuses     bool
 	log         *slog.Logger
 	warnedSites sync.Map // warnedSites is the set of call sites that have been warned about.
+	// versionWritesLeft counts the writes that may still record the version of the latest DDL.
+	versionWritesLeft atomic.Int64
 }
 
 func (s *strictConnector) Close() error { return s.Connector.(io.Closer).Close() }
@@ -81,7 +85,7 @@ func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
 //
 // A write is accepted if its context is explicit (see hasExplicitScope), if it is
 // Qiao's own bookkeeping, if all its tables are in Config.LocalTables, or if a
-// migration tool makes it.
+// migration makes it.
 func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 	if hasExplicitScope(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil
@@ -93,7 +97,7 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 		return nil
 	}
 	stack := sqlCallers()
-	if inMigration(stack) {
+	if inMigration(stack) || s.admitsAsMigration(query, unlisted, allTablesKnown) {
 		return nil
 	}
 	remedy := strictRemedy
@@ -131,9 +135,11 @@ type strictConn struct {
 
 // strictTx describes a connection's local transaction. It is zero in autocommit mode.
 type strictTx struct {
-	joinable    bool // it has run no statement yet
-	global      bool // it belongs to a global transaction
-	allowsLocal bool // its writes need no global transaction
+	open        bool
+	ddl         migration.DDL // the kinds of DDL that it has run
+	joinable    bool          // it has run no statement yet
+	global      bool          // it belongs to a global transaction
+	allowsLocal bool          // its writes need no global transaction
 }
 
 // joinGlobalTx marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
@@ -150,7 +156,7 @@ func (c *strictConn) check(ctx context.Context, query string) (err error) {
 	switch {
 	case c.tx.global || wrap.XID(ctx) != "":
 		err = c.connector.CheckGlobalWrite(ctx, query)
-	case !c.tx.allowsLocal:
+	case !c.tx.allowsLocal && !c.tx.ddl.Has(migration.OneTime):
 		err = c.connector.CheckWrite(ctx, query)
 	}
 	if err != nil {
@@ -158,6 +164,17 @@ func (c *strictConn) check(ctx context.Context, query string) (err error) {
 	}
 	c.tx.joinable = false
 	return nil
+}
+
+// noteResult must be called after a statement has ended with err. Only DDL that has succeeded indicates a migration.
+func (c *strictConn) noteResult(ctx context.Context, query string, err error) {
+	if err != nil || c.tx.global || wrap.XID(ctx) != "" {
+		return
+	}
+	ddl := c.connector.NoteDDL(query, c.tx.ddl)
+	if c.tx.open {
+		c.tx.ddl = ddl
+	}
 }
 
 func (c *strictConn) Begin() (driver.Tx, error) {
@@ -169,7 +186,7 @@ func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	if err != nil {
 		return nil, err
 	}
-	c.tx = strictTx{joinable: true, global: wrap.XID(ctx) != "", allowsLocal: hasExplicitScope(ctx)}
+	c.tx = strictTx{open: true, joinable: true, global: wrap.XID(ctx) != "", allowsLocal: hasExplicitScope(ctx)}
 	onEnd := func() error {
 		c.tx = strictTx{}
 		return nil
@@ -181,14 +198,18 @@ func (c *strictConn) ExecContext(ctx context.Context, query string, args []drive
 	if err := c.check(ctx, query); err != nil {
 		return nil, err
 	}
-	return wrap.ExecText(ctx, c.Conn, query, args)
+	result, err := wrap.ExecText(ctx, c.Conn, query, args)
+	c.noteResult(ctx, query, err)
+	return result, err
 }
 
 func (c *strictConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	if err := c.check(ctx, query); err != nil {
 		return nil, err
 	}
-	return wrap.QueryText(ctx, c.Conn, query, args)
+	rows, err := wrap.QueryText(ctx, c.Conn, query, args)
+	c.noteResult(ctx, query, err)
+	return rows, err
 }
 
 func (c *strictConn) Prepare(query string) (driver.Stmt, error) {
@@ -223,12 +244,16 @@ func (s *strictStmt) ExecContext(ctx context.Context, args []driver.NamedValue) 
 	if err := s.conn.check(ctx, s.query); err != nil {
 		return nil, err
 	}
-	return s.Stmt.ExecContext(ctx, args)
+	result, err := s.Stmt.ExecContext(ctx, args)
+	s.conn.noteResult(ctx, s.query, err)
+	return result, err
 }
 
 func (s *strictStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	if err := s.conn.check(ctx, s.query); err != nil {
 		return nil, err
 	}
-	return s.Stmt.QueryContext(ctx, args)
+	rows, err := s.Stmt.QueryContext(ctx, args)
+	s.conn.noteResult(ctx, s.query, err)
+	return rows, err
 }
