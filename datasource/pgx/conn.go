@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -94,7 +95,7 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	}
 
 	xid, _ := co.exec.BoundXID()
-	allowsLocal := c.tx != nil && c.tx.allowsLocal
+	allowsLocal := c.tx != nil && (c.tx.allowsLocal || c.tx.ddl.Has(migration.OneTime))
 	checksLocalWrites := co.pool.strict != nil && xid == "" && !allowsLocal
 	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites /* askServer */)
 	if err != nil {
@@ -103,6 +104,11 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	if checksLocalWrites {
 		if err := co.pool.strict.CheckWrite(ctx, sql); err != nil {
 			return scope, err
+		}
+		if c.tx == nil {
+			co.pool.strict.NoteDDL(sql, 0)
+		} else { // If the DDL fails, it aborts the transaction.
+			c.tx.ddl = co.pool.strict.NoteDDL(sql, c.tx.ddl)
 		}
 	}
 	if co.pool.strict != nil && (xid != "" || wrap.XID(ctx) != "") {

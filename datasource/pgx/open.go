@@ -28,6 +28,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -154,5 +155,6 @@ func (c connector) ShareSource(s *exec.Source) {
 // writeChecker is implemented by the connector of a data source that has Config.Strict enabled.
 type writeChecker interface {
 	CheckWrite(ctx context.Context, query string) error
+	NoteDDL(query string, earlier migration.DDL) migration.DDL
 	CheckGlobalWrite(ctx context.Context, query string) error
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
@@ -87,6 +88,8 @@ type tx struct {
 	// even outside of a global transaction. That is so if the context of BeginTx has
 	// any value for the XID, even an empty one.
 	allowsLocal bool
+	// ddl holds the kinds of DDL that the transaction has sent, by which Config.Strict recognizes a migration.
+	ddl migration.DDL
 	// savepoint is the savepoint's name in a nested transaction, and empty in the outermost transaction.
 	savepoint string
 	// savepoints counts the nested transactions, to give them unique names. Only the outermost transaction uses it.
