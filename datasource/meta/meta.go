@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 	"weak"
@@ -414,6 +415,7 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.
 	}
 	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
 	t.Hazards = append(t.Hazards, rightsHazards...)
+	t.SystemColumnsDenied = slices.ContainsFunc(rightsHazards, deniesSystemColumns)
 	return t, err
 }
 

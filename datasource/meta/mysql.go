@@ -67,7 +67,7 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 		return nil, err
 	}
 	for _, name := range t.PrimaryKey {
-		if c, visible := t.Column(name); !visible || c.Opaque {
+		if _, visible := t.Column(name); !visible {
 			return nil, sqlparse.Refuse("this user may not read the key column "+name+" of table "+t.Name, "GRANT SELECT on that column")
 		}
 	}

@@ -3,6 +3,7 @@ package meta
 import (
 	"context"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -79,7 +80,7 @@ func matchesLikePattern(name, pattern string) bool {
 	return matches
 }
 
-// BlindSpots describes the triggers and foreign keys that the catalogue may be
+// BlindSpots describes the triggers and keys that the catalogue may be
 // hiding from the connection's user. Only MySQL and MariaDB hide them. Each returned
 // schema.Hazard has a reason and a remedy. These hazards are only warnings, and do
 // not cause any statement to be refused.
@@ -98,7 +99,11 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 			Remedy: "grant the service's user SELECT on the database, or on every table that refers to one that it changes",
 		})
 	}
-	if g.mariaDB || g.has("TRIGGER", "*") { // MariaDB lists triggers for every user who may write to their table.
+	if g.mariaDB { // MariaDB lists triggers for every user who may write to their table.
+		keys, err := hiddenKeys(ctx, conn, g)
+		return append(spots, keys...), err
+	}
+	if g.has("TRIGGER", "*") {
 		return spots, nil
 	}
 	rows, err := noLimitQueryer{conn}.Query(ctx, `SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()
@@ -123,4 +128,27 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 		})
 	}
 	return spots, err
+}
+
+// hiddenKeys returns a warning for each table that the user may read only in part, and that shows no primary key.
+// MariaDB hides an index from a user who has no privilege on one of its columns.
+func hiddenKeys(ctx context.Context, conn Queryer, g grants) (spots []schema.Hazard, _ error) {
+	selectsColumns := func(privilege string) bool { return strings.HasPrefix(privilege, "SELECT (") }
+	for _, table := range slices.Sorted(maps.Keys(g.tables)) {
+		if g.has("SELECT", table) || !slices.ContainsFunc(g.tables[table], selectsColumns) {
+			continue
+		}
+		key, err := readMySQLKey(ctx, noLimitQueryer{conn}, tableName{table: table})
+		if err != nil {
+			return spots, err
+		}
+		if len(key) == 0 {
+			spots = append(spots, schema.Hazard{
+				Reason: "this user may not read all columns of table " + table + ", and sees no primary key; " +
+					"if the table has one, this service does not lock or check the same rows as other services",
+				Remedy: "grant the service's user SELECT on the columns of the primary key",
+			})
+		}
+	}
+	return spots, nil
 }

@@ -47,6 +47,10 @@ func postgresRightsHazards(ctx context.Context, conn Queryer, n tableName) (haza
 	return hazards, r.err
 }
 
+// deniesSystemColumns recognizes, among the results of Rights, the hazard for a missing SELECT on a whole PostgreSQL
+// table. No other privilege is needed for all kinds of change.
+func deniesSystemColumns(h schema.Hazard) bool { return h.Insert && h.Update && h.Delete }
+
 // Sequences returns a hazard if the connection's user may not use a sequence that a column default of the given
 // PostgreSQL table calls.
 func Sequences(ctx context.Context, conn Queryer, table string) ([]schema.Hazard, error) {

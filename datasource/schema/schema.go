@@ -104,6 +104,8 @@ type Table struct {
 	References []Reference
 	// Policies is set if PostgreSQL's row-level security decides which rows the connection sees.
 	Policies bool
+	// SystemColumnsDenied is set if the PostgreSQL user may select only some columns, and so neither tableoid nor xmax.
+	SystemColumnsDenied bool
 	// Settings names the session settings that the table's policies and triggers read.
 	Settings []string
 	// OneWayUpdates is set if the policies may allow an UPDATE, but forbid the UPDATE that would undo it. OneWayRows is

@@ -16,6 +16,9 @@ var _ dialect.ImageReturner = (*Dialect)(nil)
 // has updated the row rather than inserted it. For a partitioned table it is always
 // "0"; see CountUpdated.
 func (d *Dialect) RowOrigin(table *schema.Table, qualifier string) string {
+	if table.SystemColumnsDenied { // AT refuses this user's writes, and queries can do without the origin, as joins do.
+		return fmt.Sprintf(`CAST(%d AS text) AS "qiao:tableoid", CAST(0 AS text) AS "qiao:xmax"`, table.OID)
+	}
 	qualifier = d.Quote(qualifier)
 	xmax := "CAST(" + qualifier + ".xmax AS text)"
 	if table.Partitioned { // a new row in a partition has no xmax

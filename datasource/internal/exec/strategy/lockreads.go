@@ -190,7 +190,7 @@ func (s *Step) planSelection(ctx context.Context, sel sqlparse.Select) (*Selecti
 		return nil, nil
 	}
 	if step.Strategy == plan.Direct || len(step.Targets) < len(sel.Tables) {
-		return nil, sqlparse.Refuse("a query of a table or view without a primary key, in the SELECT from "+sel.Keys.Table, "add one")
+		return nil, sqlparse.Refuse("a query of a table or view without a primary key that this user can see, in the SELECT from "+sel.Keys.Table, "add one")
 	}
 	return &Selection{Step: step, Select: sel}, nil
 }
