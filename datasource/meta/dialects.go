@@ -22,6 +22,8 @@ type catalogue struct {
 	// a table. A hazard is a reason why some changes of the table could not be
 	// rolled back.
 	rights func(context.Context, Queryer, tableName) ([]schema.Hazard, error)
+	// explainsWrites is set if reading a table runs EXPLAIN on writes, which a read-only session rejects.
+	explainsWrites bool
 	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, tableName) ([][]any, error)
 	// functionsQuery is the query for the stored functions with a given name.
@@ -49,7 +51,7 @@ type catalogue struct {
 // them, because they keep state for one Cache.
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
-		rights: mysqlRightsHazards, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
+		rights: mysqlRightsHazards, explainsWrites: true, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery, callersQuery: mysqlCallersQuery,
 		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
 	},

@@ -169,7 +169,7 @@ func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Dur
 // the table, or waits for a read that another caller has started.
 func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
 	session, ok := conn.(readingSession)
-	if !ok || c.dialect != schema.MySQL {
+	if !ok || !c.catalogue.explainsWrites {
 		return c.lookupEntry(ctx, conn, maxAge, n)
 	}
 	n.readOnly = false
