@@ -22,10 +22,15 @@ type catalogue struct {
 	// a table. A hazard is a reason why some changes of the table could not be
 	// rolled back.
 	rights func(context.Context, Queryer, tableName) ([]schema.Hazard, error)
+	// explainsWrites is set if reading a table runs EXPLAIN on writes, which a read-only session rejects.
+	explainsWrites bool
 	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, tableName) ([][]any, error)
 	// functionsQuery is the query for the stored functions with a given name.
 	functionsQuery string
+	// versionsQuery is the query of FunctionVersionOf. For each overload, it returns a text that changes with the
+	// definition, whether the body is hidden, and whether a snapshot shows a replaced definition.
+	versionsQuery string
 	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
 	// EffectsOf uses.
 	bodiesQuery, allBodiesQuery string
@@ -46,14 +51,14 @@ type catalogue struct {
 // them, because they keep state for one Cache.
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
-		rights: mysqlRightsHazards, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
+		rights: mysqlRightsHazards, explainsWrites: true, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery, callersQuery: mysqlCallersQuery,
-		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable,
+		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
 	},
 	schema.PostgreSQL: {
 		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView, functionsQuery: postgresFunctionsQuery,
 		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, callersQuery: postgresCallersQuery,
-		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable,
+		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
 	},
 	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }
