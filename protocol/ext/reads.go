@@ -144,6 +144,8 @@ type CheckWrites struct {
 	RequestKey string `json:"request"`
 	// The changes, in the order in which they were made.
 	Rows []RowWrite `json:"rows"`
+	// The caller sends `beforeAlias`, which releases up to 0.6.0 do not.
+	Aliases bool `json:"aliases,omitempty"`
 }
 
 // Head encodes the operation.
@@ -189,6 +191,10 @@ type ColumnWrite struct {
 	Name string `json:"name"`
 	// The fingerprint of the old value, or 0 if the row was inserted.
 	Before uint64 `json:"before"`
+	// Another fingerprint under which a query may have read the old value, such as that of a large value's digest. The
+	// fingerprint of a digest has its highest bit set, and 4 in its lowest 16 bits. A query sends it only to a
+	// coordinator that reports `qiao-whole-for`.
+	BeforeAlias uint64 `json:"beforeAlias,omitempty"`
 	// The fingerprint of the new value, or 0 if the row was deleted.
 	After uint64 `json:"after"`
 	// The new value replaces the old one, as in `n = ?`, instead of building on it, as in `n = n - 1`.

@@ -182,7 +182,8 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 }
 
 func parseRead(data string) (read ext.CheckRead, err error) {
-	if err := json.Unmarshal([]byte(data), &read); err != nil {
+	read, err = ext.ParseCheckRead(data)
+	if err != nil {
 		return read, err
 	}
 	if read.Query == "" {

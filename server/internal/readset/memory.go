@@ -106,6 +106,8 @@ type column struct {
 	// written is the fingerprint of the transaction's own last write, if that write started from the value that it
 	// knew. Otherwise it is unseenValue.
 	written uint64
+	// earlierDigest is the fingerprint of a digest that the transaction read before it read value, or 0.
+	earlierDigest uint64
 	// locked means that a SELECT … FOR UPDATE has returned the column, so the row's lock protects it.
 	locked bool
 	// sawOtherValue means that the transaction has also read an older, different value, which the application may still hold.
@@ -213,15 +215,24 @@ func (m *Memory) noteTableOnly(number int64, name string) {
 // observe records the values that were read from the named columns. If values is empty, it marks the columns as locked
 // instead. It returns the estimated number of bytes added.
 func (r *row) observe(names []string, values []uint64) (added int) {
+	earlier := len(r.columns)
 	for i, name := range names {
-		known := r.column(name) != nil
+		at := i // A repeated query has its columns in the same order.
+		if i >= earlier || r.columns[i].name != name {
+			at = slices.IndexFunc(r.columns[:earlier], func(c column) bool { return c.name == name })
+		}
+		known := at >= 0
 		if !known {
+			at = len(r.columns)
 			r.columns = append(r.columns, column{name: name})
 			added += columnBytes + len(name)
 		}
-		c := r.column(name)
+		c := &r.columns[at]
 		if len(values) == 0 {
 			c.locked = true
+			continue
+		}
+		if known && c.observeOtherForm(values[i]) {
 			continue
 		}
 		// The flag is set when this read differs from the remembered value, and then
