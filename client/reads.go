@@ -1,9 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
+	"slices"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -27,6 +30,49 @@ func (b branches) TracksReads(ctx context.Context) (bool, error) {
 // CheckRead asks the coordinator whether a query has read only committed values (see ext.CheckRead). If a row has a
 // change whose transaction is not yet decided, it returns a *rm.LockConflict together with the other results.
 func (b branches) CheckRead(ctx context.Context, xid, resourceID, lockKey string, check ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	parts := splitTables(read.Tables)
+	for {
+		sent := time.Now()
+		read.Tables = parts[0]
+		parts = parts[1:]
+		decided, checked, err := b.checkReadPart(ctx, xid, resourceID, lockKey, check, read)
+		if len(parts) == 0 || !checked.Remembered {
+			return decided, checked, err
+		}
+		// Each part checks all rows, so the first has proved the values of the rest.
+		read.Proven = true
+		read.MayQueue = false
+		read.AgeMicros += time.Since(sent).Microseconds()
+		check.Cursor = cmp.Or(check.Cursor, decided.Cursor)
+	}
+}
+
+// maxFingerprintsPerRead keeps an ext.CheckRead well below the size limit of a frame.
+const maxFingerprintsPerRead = 200_000
+
+// splitTables divides the rows of tables among one or more requests.
+func splitTables(tables []ext.TableRead) (parts [][]ext.TableRead) {
+	total := 0
+	for _, table := range tables {
+		total += len(table.Rows) * (1 + len(table.Columns))
+	}
+	if total <= maxFingerprintsPerRead {
+		return [][]ext.TableRead{tables}
+	}
+	for _, table := range tables {
+		if len(table.Rows) == 0 {
+			parts = append(parts, []ext.TableRead{table})
+		}
+		for rows := range slices.Chunk(table.Rows, 1+maxFingerprintsPerRead/(1+len(table.Columns))) {
+			table.Rows = rows
+			parts = append(parts, []ext.TableRead{table})
+			table.Lookups = nil
+		}
+	}
+	return parts
+}
+
+func (b branches) checkReadPart(ctx context.Context, xid, resourceID, lockKey string, check ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	data, _ := json.Marshal(read) // Encoding strings and numbers cannot fail.
 	head := check.Head()
 	maps.Copy(head, read.Head())
