@@ -73,8 +73,11 @@ func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	return p, nil
 }
 
-// attach checks out a physical connection, unless c already has one.
-func (c *innerConn) attach(ctx context.Context) error { return c.Unpark(ctx, wrap.XID(ctx)) }
+// attach checks out a physical connection, unless c already has one, and makes it ready for a statement.
+func (c *innerConn) attach(ctx context.Context) error {
+	c.bufferTail()
+	return c.Unpark(ctx, wrap.XID(ctx))
+}
 
 // Unpark implements exec.Pooled. Unless c has a physical connection, it waits for a slot in the pool, and then reuses
 // the slot's connection or opens a new one. A stateful c needs its former session back instead.

@@ -30,7 +30,10 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	return boundTx(func(end func(*exec.Tx, context.Context) error) error { return end(tx, ctx) }), nil
+	return boundTx(func(end func(*exec.Tx, context.Context) error) error {
+		c.inner.bufferTail()
+		return end(tx, ctx)
+	}), nil
 }
 
 // boundTx is a driver.Tx that commits with the context of BeginTx. database/sql specifies that this context applies
@@ -197,6 +200,7 @@ func (c *conn) ResetSession(ctx context.Context) error {
 // IsValid implements driver.Validator. database/sql calls it before the connection returns to the pool, so this is
 // where a checkout (one use of a physical connection) ends.
 func (c *conn) IsValid() bool {
+	c.inner.bufferTail()
 	validator, hasValidator := c.inner.conn.(driver.Validator)
 	if !c.exec.Release() {
 		return false

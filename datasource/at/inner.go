@@ -31,6 +31,8 @@ type innerConn struct {
 	runningStmt *stmt
 	// execMode holds the pgx.QueryExecMode argument of the application's latest statement, or nil if it had none.
 	execMode []driver.NamedValue
+	// tail holds the rows of the latest query that may still be on the connection, or nil.
+	tail exec.Tail
 }
 
 var _ exec.Driver = (*innerConn)(nil)
@@ -122,22 +124,7 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
-
-	if cmd.MaxRows > 0 {
-		rows = &boundedRows{OwnedRows: &wrap.OwnedRows{Rows: rows}, remaining: cmd.MaxRows}
-	}
-	// Buffer the rows. The last cmd.Extra columns were added by AT, so they go to
-	// result.Extra and are hidden from the application. A result without any columns
-	// has no Rows.
-	var buffered bufferedRows
-	buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra)
-	if err != nil {
-		return result, err
-	}
-	if len(buffered.Columns())+cmd.Extra > 0 {
-		result.Rows = buffered
-	}
-	return result, nil
+	return c.bufferResult(rows, cmd)
 }
 
 // queryForApplication runs a query whose rows go to the application. AT may have
@@ -154,27 +141,6 @@ func (c *innerConn) queryForApplication(ctx context.Context, query string, args 
 	prepare := c.prefersPrepared || (replacesPrepared && c.textRoundsFloats)
 	return c.query(ctx, query, args, prepare)
 }
-
-// boundedRows returns exec.ErrTooManyRows if a result has more rows than allowed. remaining is the number of rows still
-// allowed.
-type boundedRows struct {
-	*wrap.OwnedRows
-	remaining int
-}
-
-func (r *boundedRows) Next(dest []driver.Value) error {
-	err := r.OwnedRows.Next(dest)
-	r.remaining--
-	if err == nil && r.remaining < 0 {
-		return exec.ErrTooManyRows
-	}
-	return err
-}
-
-// bufferedRows implements exec.Rows for a result that has been read into memory.
-type bufferedRows struct{ *wrap.KeptRows }
-
-func (r bufferedRows) Append(more exec.Rows) { r.KeptRows.Append(more.(bufferedRows).KeptRows) }
 
 // isSingleChange reports whether query is a single statement other than a SELECT or WITH. Only then may exec prefer a
 // cached prepared statement, because a prepared query would stay open if its rows are not read.

@@ -82,6 +82,7 @@ func (s *stmt) Close() error {
 	if s.inner == nil {
 		return nil
 	}
+	s.conn.inner.bufferTail()
 	delete(s.conn.inner.preparedStmts, s)
 	return s.inner.Close()
 }

@@ -81,14 +81,14 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 		if err != nil {
 			return nil, err
 		}
-		byKey[mapKey(key)] = row
+		byKey[mapKey(t, key)] = row
 	}
 	for _, want := range expected.Rows {
 		key, err := want.Key(t)
 		if err != nil {
 			return nil, err
 		}
-		id := mapKey(key)
+		id := mapKey(t, key)
 		got, ok := byKey[id]
 		if !ok {
 			return &Difference{Table: t.FullName(), Key: formatKey(key), Expected: "a row", Found: "none"}, nil
@@ -105,7 +105,7 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 		if err != nil {
 			return nil, err
 		}
-		if _, extra := byKey[mapKey(key)]; extra {
+		if _, extra := byKey[mapKey(t, key)]; extra {
 			return &Difference{Table: t.FullName(), Key: formatKey(key), Expected: "no row", Found: "one"}, nil
 		}
 	}
@@ -129,14 +129,14 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		byKey[mapKey(key)] = row
+		byKey[mapKey(t, key)] = row
 	}
 	for _, row := range before.Rows {
 		key, err := row.Key(t)
 		if err != nil {
 			return 0, err
 		}
-		now, ok := byKey[mapKey(key)]
+		now, ok := byKey[mapKey(t, key)]
 		if !ok || differingField(t, row, now, equalInColumn) >= 0 {
 			n++
 		}
@@ -250,7 +250,7 @@ func Matching(t *schema.Table, img, like Image) (Image, error) {
 		if err != nil {
 			return Image{}, err
 		}
-		byKey[mapKey(key)] = row
+		byKey[mapKey(t, key)] = row
 	}
 	found := Image{Table: img.Table}
 	for _, row := range like.Rows {
@@ -258,7 +258,7 @@ func Matching(t *schema.Table, img, like Image) (Image, error) {
 		if err != nil {
 			return Image{}, err
 		}
-		match, ok := byKey[mapKey(key)]
+		match, ok := byKey[mapKey(t, key)]
 		if !ok {
 			return Image{}, fmt.Errorf("%w: table %s, row %s", ErrNoRow, t.FullName(), formatKey(key))
 		}

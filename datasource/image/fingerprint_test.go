@@ -1,8 +1,11 @@
 package image
 
 import (
+	"math"
+	"strings"
 	"testing"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/stretchr/testify/assert"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -24,4 +27,11 @@ func TestKeysWithTheSameLockHaveDifferentFingerprints(t *testing.T) {
 		seen[KeyFingerprint(table, []Field{{Name: "a", Value: key[0]}, {Name: "b", Value: key[1]}})] = true
 	}
 	assert.Len(t, seen, 5)
+}
+
+func TestFingerprintsHashTheCanonicalText(t *testing.T) {
+	for _, v := range []any{"", "a b", []byte{0, 255}, Date("2020-01-10"), int32(-7), int64(math.MinInt64)} {
+		_, text, _ := strings.Cut(canonical(v), " ")
+		assert.Equal(t, xxhash.Sum64String(text)|1, Fingerprint(v), v)
+	}
 }

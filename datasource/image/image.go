@@ -79,9 +79,13 @@ func (r Row) appendKey(key []Field, t *schema.Table) ([]Field, error) {
 
 // mapKey encodes a key as a string, for use as a map key. Within one table, two keys have the same encoding exactly if
 // they are equal, whatever characters their values contain.
-func mapKey(key []Field) string {
+func mapKey(t *schema.Table, key []Field) string {
 	id := make([]byte, 0, 128)
 	for _, f := range key {
+		if _, isDouble := f.Value.(float64); isDouble {
+			c, _ := t.Column(f.Name)
+			f.Value = roundedToScale(c, f.Value)
+		}
 		text := canonical(f.Value)
 		id = strconv.AppendInt(id, int64(len(text)), 10)
 		id = append(id, ':')

@@ -43,7 +43,7 @@ func (l *Locks) Add(t *schema.Table, img Image) error {
 	if err != nil {
 		return err
 	}
-	keys := make([]string, 0, 4)
+	keys := slices.Grow(make([]string, 0, 4), len(img.Rows))
 	for _, row := range img.Rows {
 		keys, err = l.appendKeys(keys, t, row)
 		if err != nil {
@@ -261,6 +261,8 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 		folded[i] = text
 		number, _ := value.(Decimal)
 		switch {
+		case c.Rounded:
+			folded[i] = KeyText(roundedToScale(c, value))
 		case c.CaseInsensitive:
 			folded[i] = strings.TrimRight(strings.ToLower(text), " ")
 		case strings.HasPrefix(c.DatabaseType, "varchar("): // most MySQL collations ignore trailing spaces

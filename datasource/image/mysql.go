@@ -2,6 +2,7 @@ package image
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -67,10 +68,11 @@ func (mysqlDatabase) placeholder(schema.Column, int) string { return "?" }
 func (mysqlDatabase) utf8Literal(text utf8Text) string { return fmt.Sprintf("_utf8mb4 x'%x'", text) }
 
 // keyArg converts a BIT key to a number, because in a comparison MySQL would parse the bytes as the text of a number.
+// It converts a DOUBLE(10,2) to the stored number, which alone finds the row.
 func (mysqlDatabase) keyArg(c schema.Column, v any) any {
 	b, ok := v.([]byte)
 	if !ok || baseType(c.DatabaseType) != "bit" || len(b) > 8 {
-		return driverValue(c, v)
+		return driverValue(c, storedDouble(c, v))
 	}
 	var n uint64
 	for _, digit := range b {
@@ -150,6 +152,9 @@ func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []an
 	projected := strings.Join(m.projection(c), name)
 	switch base := baseType(c.DatabaseType); base {
 	case "float", "double": // without +0e0, a column with a scale is compared with a tolerance
+		if c.Rounded {
+			return name + "+0e0 IN (?, ?)", []any{arg, overOtherProtocol(c, arg)}
+		}
 		return name + "+0e0 = ?", []any{arg}
 	case "char", "varchar", "tinytext", "text", "mediumtext", "longtext", "json":
 		text := fmt.Sprint(arg)
@@ -304,17 +309,42 @@ func yearValue(v any) any {
 // sends the stored number, which is 1.1400000000000001 for 1.14. Images keep either form, as they do in every release.
 func roundedToScale(c schema.Column, v any) any {
 	number, isDouble := v.(float64)
-	_, rest, _ := strings.Cut(c.DatabaseType, ",")
 	if !isDouble || !c.Rounded {
 		return v
 	}
-	digits, _, _ := strings.Cut(rest, ")")
-	scale, err := strconv.Atoi(digits)
-	if err != nil {
+	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'f', scaleOf(c), 64), 64) // FormatFloat's text is valid.
+	return rounded
+}
+
+// overOtherProtocol converts a value from the form of either protocol to that of the other; see roundedToScale.
+func overOtherProtocol(c schema.Column, v any) any {
+	if rounded := roundedToScale(c, v); !Equal(rounded, v) {
+		return rounded
+	}
+	return storedDouble(c, v)
+}
+
+// storedDouble is the inverse of roundedToScale.
+func storedDouble(c schema.Column, v any) any {
+	number, isDouble := v.(float64)
+	if !isDouble || !c.Rounded {
 		return v
 	}
-	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'f', scale, 64), 64) // FormatFloat's text is valid.
-	return rounded
+	// The server rounds only the fraction, and then adds the whole part again.
+	whole := math.Floor(number)
+	unit := math.Pow10(scaleOf(c))
+	if stored := whole + math.RoundToEven((number-whole)*unit)/unit; roundedToScale(c, stored) == v {
+		return stored
+	}
+	return v
+}
+
+// scaleOf returns the D of a DOUBLE(M,D).
+func scaleOf(c schema.Column) int {
+	_, rest, _ := strings.Cut(c.DatabaseType, ",")
+	digits, _, _ := strings.Cut(rest, ")")
+	scale, _ := strconv.Atoi(digits) // The server accepts no M without a D.
+	return scale
 }
 
 // floatDigits is the number of significant digits that MySQL's text protocol sends for a FLOAT.

@@ -145,11 +145,9 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if binType, ok := postgresBinaryTypes[c.DatabaseType]; ok {
-		text, err := binType.fromHex(text)
-		return binType.value(c, text), err
-	}
 	switch c.DatabaseType {
+	case "text", "varchar": // saves the searches below
+		return textValue(v)
 	case "int2", "int4":
 		n, err := strconv.ParseInt(text, 10, 32)
 		return int32(n), err
@@ -176,6 +174,10 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 		if c.Cast == "bit(1)" { // pgjdbc reads it as a boolean
 			return text == "1", nil
 		}
+	}
+	if binType, ok := postgresBinaryTypes[c.DatabaseType]; ok {
+		text, err := binType.fromHex(text)
+		return binType.value(c, text), err
 	}
 	return postgresText(c, v)
 }

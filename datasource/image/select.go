@@ -43,7 +43,7 @@ func appendSelectList(list []byte, d schema.Dialect, qualifier string, columns [
 		if i > 0 {
 			list = append(list, ", "...)
 		}
-		for j, piece := range databases[d].projection(c) {
+		for j, piece := range projectionOf(d, c) {
 			if j > 0 {
 				list = append(list, qualifier...)
 				list = appendQuoted(list, d, c.Name)

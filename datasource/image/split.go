@@ -15,7 +15,7 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 		if err != nil {
 			return shared, own, err
 		}
-		inOther[mapKey(key)] = true
+		inOther[mapKey(t, key)] = true
 	}
 
 	shared.Table = img.Table
@@ -26,7 +26,7 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 		if err != nil {
 			return shared, own, err
 		}
-		id := mapKey(key)
+		id := mapKey(t, key)
 		switch {
 		case seen[id]: // Skip a duplicate.
 		case inOther[id]:

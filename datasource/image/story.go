@@ -31,7 +31,7 @@ func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 			if err != nil {
 				return nil, err
 			}
-			id := mapKey(key)
+			id := mapKey(t, key)
 			if _, known := keyNames[id]; !known {
 				keyNames[id] = formatKey(key)
 				order = append(order, id)

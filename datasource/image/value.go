@@ -40,6 +40,9 @@ const jdbcBlob = 2004
 // Typed converts the value that a driver returned for a column to an image value. Character data may be a string or a
 // []byte. MySQL's dates and times, and all PostgreSQL values, must be text; SelectList ensures that.
 func Typed(d schema.Dialect, c schema.Column, v any) (any, error) {
+	if c.Digested && v != nil {
+		return typedOrDigest(d, c, v)
+	}
 	return convertValue(databases[d].typed, c, v)
 }
 
@@ -189,6 +192,8 @@ func canonical(v any) string {
 			return "number 1"
 		}
 		return "number 0"
+	case Decimal:
+		return "number " + plainDecimal(string(v))
 	case int32:
 		return "number " + strconv.Itoa(int(v))
 	case int64:
@@ -210,6 +215,9 @@ const maxExponent = 400
 // plainDecimal formats a decimal number without an exponent, superfluous zeros, or a sign on zero. It returns s
 // unchanged if s is not a decimal number.
 func plainDecimal(s string) string {
+	if s != "" && '1' <= s[0] && s[0] <= '9' && strings.Trim(s, "0123456789") == "." { // the usual form, such as 9.90
+		return trimFraction(s)
+	}
 	mantissa := s
 	exponent := 0
 	if i := strings.IndexAny(s, "eE"); i >= 0 {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -15,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// bufferedRows implements pgx.Rows for a result that is held in memory. AT reads a result completely before the
+// bufferedRows implements pgx.Rows for a result that is held in memory. AT normally reads a whole result before the
 // application sees it, because it needs the row images or must check global locks first.
 //
 // The values are kept as the server sent them. They are decoded later with the connection's type map, so the connection
@@ -27,14 +28,20 @@ type bufferedRows struct {
 	// current is the row that Next has moved to, and remaining holds the rows after it.
 	current   [][]byte
 	remaining [][][]byte
-	err       error
-	closed    bool
+	// tail supplies the rows after remaining, if the result streams.
+	tail   *exec.RowTail[[][]byte]
+	err    error
+	closed bool
 }
 
-// bufferResult reads all rows into memory. The last cmd.Extra columns were added by AT. They are returned in
-// result.Extra, and hidden from the application.
+// bufferResult reads rows into memory, within the limits of cmd. The last cmd.Extra columns were added by AT. They are
+// returned in result.Extra, and hidden from the application.
 func bufferResult(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
-	defer rows.Close()
+	defer func() {
+		if result.Tail == nil {
+			rows.Close()
+		}
+	}()
 	fields := rows.FieldDescriptions()
 	visible := max(len(fields)-cmd.Extra, 0) // a failed query has no fields
 	b := &bufferedRows{fields: slices.Clone(fields[:visible])}
@@ -46,16 +53,43 @@ func bufferResult(rows pgx.Rows, cmd exec.Command) (result exec.Result, err erro
 		if err != nil {
 			return result, err
 		}
-		row := make([][]byte, visible)
-		for i := range row {
-			row[i] = bytes.Clone(rows.RawValues()[i])
-		}
-		b.remaining = append(b.remaining, row)
+		b.remaining = append(b.remaining, cloneRow(rows.RawValues()[:visible]))
 		result.Extra = append(result.Extra, extra)
+		if len(b.remaining) == cmd.StreamAfter {
+			b.continueWith(rows)
+			result.Tail = b.tail
+			break
+		}
 	}
 	b.tag = rows.CommandTag()
 	result.Rows = b
+	result.Width = visible
 	return result, rows.Err()
+}
+
+func cloneRow(values [][]byte) [][]byte {
+	row := make([][]byte, len(values))
+	for i, v := range values {
+		row[i] = bytes.Clone(v)
+	}
+	return row
+}
+
+// continueWith makes b stream the rest of rows.
+func (b *bufferedRows) continueWith(rows pgx.Rows) {
+	b.tail = &exec.RowTail[[][]byte]{
+		Read: func() ([][]byte, error) {
+			if !rows.Next() {
+				return nil, io.EOF // Release reports any error.
+			}
+			return cloneRow(rows.RawValues()[:len(b.fields)]), nil
+		},
+		Release: func() error {
+			rows.Close()
+			b.tag = rows.CommandTag()
+			return rows.Err()
+		},
+	}
 }
 
 // plainValues decodes the columns of the current row, starting at index first, to the basic types of database/sql. It
@@ -144,6 +178,9 @@ func (b *bufferedRows) Close() {
 	b.closed = true
 	b.current = nil
 	b.remaining = nil
+	if b.tail != nil {
+		b.err = cmp.Or(b.err, b.tail.Close())
+	}
 }
 
 func (b *bufferedRows) Err() error                                   { return b.err }
@@ -154,6 +191,12 @@ func (b *bufferedRows) TypeMap() *pgtype.Map                         { return b.
 func (b *bufferedRows) Conn() *pgx.Conn                              { return nil }
 
 func (b *bufferedRows) Next() bool {
+	if len(b.remaining) == 0 && b.tail != nil {
+		if row, err := b.tail.Next(); err == nil { // Close reports any error.
+			b.current = row
+			return true
+		}
+	}
 	if len(b.remaining) == 0 {
 		b.Close()
 		return false

@@ -58,6 +58,8 @@ type checkout struct {
 
 	// running holds the requests of the latest call that went through the executor.
 	running []exec.Request
+	// tail holds the rows of the latest query that may still be on the connection, or nil.
+	tail exec.Tail
 	callOptions
 	// callContext returns the context of the current call in an explicit transaction. It is nil outside of one.
 	//

@@ -75,7 +75,9 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	if cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, nil
 	}
-	return bufferResult(rows, cmd)
+	result, err := bufferResult(rows, cmd)
+	co.tail = result.Tail
+	return result, err
 }
 
 // summary is an exec.Summary that keeps the command tag which the server returned.

@@ -76,6 +76,9 @@ func (c *Conn) lend() {
 // reclaim reverses lend. It must be called before each call that may use the connection. If the application has used
 // the lent connection in a global transaction, reclaim makes the local transaction rollback-only.
 func (c *Conn) reclaim() {
+	if tail := c.checkout.tail; tail != nil { // The application may still be iterating.
+		tail.Buffer()
+	}
 	if c.tap == nil {
 		return
 	}

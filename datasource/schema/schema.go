@@ -289,6 +289,8 @@ type Column struct {
 	Nullable bool
 	// Rounded is set for MySQL's DOUBLE(M,D), which rounds its values to D decimals. SQLite accepts that type, and does not.
 	Rounded bool
+	// Digested is set on a copy of the column, for a query that selects hashes in place of its large values.
+	Digested bool
 	// OperatorSchema is the schema of the type's equality operator. It is set only if the operator is not on
 	// PostgreSQL's search_path.
 	OperatorSchema string

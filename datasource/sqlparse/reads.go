@@ -2,6 +2,7 @@ package sqlparse
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -35,6 +36,8 @@ type Reads struct {
 	// WithoutValues). It is empty if the statement has no Selects and calls no
 	// functions.
 	Summary string
+	// LastSortPosition is the highest column number in the top-level ORDER BY, such as 3 for "ORDER BY 3, 1", or 0.
+	LastSortPosition int
 	columnUse
 }
 
@@ -113,6 +116,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		r.SkipsLocked = r.SkipsLocked || clause.Wait == SkipLocked
 	}
 	clauses, _ := src.findClauses(0)
+	r.LastSortPosition = src.lastSortPosition()
 	lock := clauses[sectionLock]
 	if !lock.empty() {
 		r.Lock = src.textOf(lock.from, lock.to)
@@ -133,6 +137,37 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		r.Selects[i].PlainKeys = plain[i].Keys
 	}
 	return &r.Reads, nil
+}
+
+// orderByList returns the items of the top-level ORDER BY, which findClauses does not identify in every dialect.
+func (s *source) orderByList() span {
+	for i := range s.tokens {
+		if !s.word(i, "ORDER", "BY") {
+			continue
+		}
+		if _, keywords := s.sectionAt(i); keywords > 0 {
+			_, end := s.findClauses(i + 2)
+			return span{i + 2, end}
+		}
+	}
+	return span{}
+}
+
+func (s *source) lastSortPosition() (last int) {
+	orderBy := s.orderByList()
+	if orderBy.empty() {
+		return 0
+	}
+	for _, item := range (&walker{source: s}).splitAt(orderBy, ',') {
+		if item.empty() || s.tokens[item.from].kind != tokenNumber {
+			continue
+		}
+		position, err := strconv.Atoi(s.text(item.from))
+		if err == nil && (item.to == item.from+1 || s.isKeywordIn(item.from+1, " ASC DESC NULLS USING ")) {
+			last = max(last, position)
+		}
+	}
+	return last
 }
 
 // render returns the values for Reads.Text and Reads.Selects, with r.addedLocks inserted.

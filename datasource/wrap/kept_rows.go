@@ -17,7 +17,18 @@ type KeptRows struct {
 	next  int
 	// laterSets holds the result sets that follow this one.
 	laterSets []*KeptRows
+	// rest supplies the rows after the buffered ones. It may be nil.
+	rest RowSource
 }
+
+// RowSource supplies rows whose values stay valid. Next returns io.EOF after the last row.
+type RowSource interface {
+	Next() ([]driver.Value, error)
+	Close() error
+}
+
+// ContinueWith makes r return the rows of rest after its own. Closing r closes rest.
+func (r *KeptRows) ContinueWith(rest RowSource) { r.rest = rest }
 
 // columnType holds the driver's metadata for a result column.
 type columnType struct {
@@ -100,6 +111,7 @@ func bufferResultSet(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hidd
 	const maxBlockRows = 256
 	var blocks [][]driver.Value
 	var free []driver.Value
+	var copies byteArena
 	count := 0
 	for ; ; count++ {
 		if len(free) == 0 {
@@ -117,7 +129,7 @@ func bufferResultSet(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hidd
 		}
 		for i, v := range values {
 			if b, ok := v.([]byte); ok {
-				values[i] = append([]byte{}, b...) // the driver may reuse its buffer
+				values[i] = copies.clone(b) // the driver may reuse its buffer
 			}
 		}
 	}
@@ -125,14 +137,28 @@ func bufferResultSet(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hidd
 	return kept, hiddenValues, nil
 }
 
+// byteArena copies many short values with few allocations.
+type byteArena []byte
+
+func (a *byteArena) clone(b []byte) []byte {
+	const maxBlockBytes = 16 << 10
+	if *a == nil || len(b) > cap(*a)-len(*a) {
+		*a = make([]byte, 0, max(len(b), min(2*cap(*a), maxBlockBytes)))
+	}
+	*a = append(*a, b...)
+	return slices.Clip((*a)[len(*a)-len(b):])
+}
+
 // splitRows cuts blocks of values into count rows. The first width values of each row go to visible, and the remaining
 // hiddenColumns values go to hidden.
 func splitRows(blocks [][]driver.Value, count, width, hiddenColumns int) (visible [][]driver.Value, hidden [][]any) {
 	visible = slices.Grow(visible, count)
 	hidden = slices.Grow(hidden, count)
+	free := make([]any, count*hiddenColumns)
 	for range count {
 		values := blocks[0]
-		row := make([]any, hiddenColumns)
+		row := free[:hiddenColumns:hiddenColumns]
+		free = free[hiddenColumns:]
 		for i := range row {
 			row[i] = values[width+i]
 		}
@@ -156,7 +182,14 @@ func columnTypeOf(r *OwnedRows, i int) (t columnType) {
 }
 
 func (r *KeptRows) Columns() []string { return r.names }
-func (r *KeptRows) Close() error      { r.next = len(r.rows); return nil }
+
+func (r *KeptRows) Close() error {
+	r.next = len(r.rows)
+	if r.rest != nil {
+		return r.rest.Close()
+	}
+	return nil
+}
 
 func (r *KeptRows) HasNextResultSet() bool { return len(r.laterSets) > 0 }
 
@@ -171,12 +204,20 @@ func (r *KeptRows) NextResultSet() error {
 }
 
 func (r *KeptRows) Next(dest []driver.Value) error {
-	if r.next >= len(r.rows) {
-		return io.EOF
+	row, err := r.nextRow()
+	copy(dest, row)
+	return err
+}
+
+func (r *KeptRows) nextRow() ([]driver.Value, error) {
+	switch {
+	case r.next < len(r.rows):
+		r.next++
+		return r.rows[r.next-1], nil
+	case r.rest != nil:
+		return r.rest.Next()
 	}
-	copy(dest, r.rows[r.next])
-	r.next++
-	return nil
+	return nil, io.EOF
 }
 
 // Append adds the rows of another result of the same query.

@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"io"
 )
 
 // scanningRows wraps rows whose driver scans values into their destinations itself. This is how pgx fills slices from
@@ -48,13 +47,9 @@ type keptScanningRows struct {
 	row    []driver.Value
 }
 
-func (r *keptScanningRows) NextRow() error {
-	if r.next >= len(r.rows) {
-		return io.EOF
-	}
-	r.row = r.rows[r.next]
-	r.next++
-	return nil
+func (r *keptScanningRows) NextRow() (err error) {
+	r.row, err = r.nextRow()
+	return err
 }
 
 func (r *keptScanningRows) ScanColumn(scan driver.ScanContext, index int, dest any) error {

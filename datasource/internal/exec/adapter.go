@@ -25,6 +25,9 @@ type (
 	Result    = session.Result
 	Summary   = session.Summary
 	Rows      = session.Rows
+	Tail      = session.Tail
+
+	RowTail[Row any] = session.RowTail[Row]
 )
 
 // Values of Command.Fetch.

@@ -49,6 +49,7 @@ func (r Reader) Select(ctx context.Context, table *schema.Table, columns []schem
 // Decode converts a query result to an image. It skips the first offset values of each row.
 func (r Reader) Decode(table *schema.Table, columns []schema.Column, rows [][]any, offset int) (image.Image, error) {
 	img := image.Image{Table: table.FullName()}
+	img.Rows = slices.Grow(img.Rows, len(rows))
 	for _, values := range rows {
 		row, err := r.Dialect.FromRow(table, columns, values[offset:])
 		if err != nil {

@@ -120,6 +120,8 @@ type Command struct {
 	// MaxRows limits the number of buffered rows, unless it is zero. A larger result fails the command with
 	// ErrTooManyRows.
 	MaxRows int
+	// StreamAfter, unless it is zero, ends the buffering after that many rows. The rest become the result's Tail.
+	StreamAfter int
 }
 
 // ErrTooManyRows means that a result exceeds Command.MaxRows. The connection remains usable.
@@ -135,6 +137,10 @@ type Result struct {
 	// sets of a multi-statement text.
 	Rows Rows
 	More []Rows
+	// Width is the number of the application's columns in Rows, or 0 if it is unknown.
+	Width int
+	// Tail is set if Rows continue on the connection. The executor must send nothing until the Tail has ended.
+	Tail Tail
 	// Extra holds the values of AT's added columns. It has one element for each buffered row, even if AT has added no
 	// columns.
 	Extra [][]any

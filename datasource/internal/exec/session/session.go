@@ -35,6 +35,7 @@ type Session struct {
 	checks   []Check
 	// writesSent counts the statements that AT has sent to change rows.
 	writesSent int
+	found      foundRows
 }
 
 // beginState is the progress of a deferred BEGIN.
@@ -75,6 +76,7 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 	if err := s.Flush(ctx); err != nil {
 		return nil, err
 	}
+	s.found.displaced = true
 	return s.Driver.Query(ctx, s.OwnText(query), args...)
 }
 
@@ -107,6 +109,7 @@ func (s *Session) Run(ctx context.Context, cmd Command) (Result, error) {
 	if err := s.Flush(ctx); err != nil {
 		return Result{}, err
 	}
+	s.found = foundRows{}
 	result, err := s.Driver.Run(ctx, cmd)
 	if cmd.Fetch == Buffer {
 		result.Summary = Affected(len(result.Extra))

@@ -1,6 +1,7 @@
 package strategy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -41,6 +42,8 @@ type Observation struct {
 	Tables []TableRows
 	// Partial is true if Tables omits a SELECT because it read too many rows.
 	Partial bool
+	// avoidsLarge is true if large values that the query does not return stay in the database; see hiddenColumns.
+	avoidsLarge bool
 }
 
 // TableRows holds the rows that one SELECT has read from one table.
@@ -62,8 +65,21 @@ type TableRows struct {
 //
 // If expectMany is true, the query first runs without the hidden columns. That avoids their cost for a result that is
 // too long to be checked.
+//
+// If the observation has no Tables, a long Result may have a Tail. The caller must then pass it on, or close it.
 func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany bool) (Observation, error) {
-	var o Observation
+	o, err := s.observe(ctx, selections, expectMany, s.tracksReads /* avoidsLarge */)
+	if err != nil || !o.hasDigests() {
+		return o, err
+	}
+	if compares, err := s.coordinatorComparesDigests(ctx); compares || err != nil {
+		return o, err
+	}
+	return s.observe(ctx, selections, expectMany, false /* avoidsLarge */)
+}
+
+func (s *Step) observe(ctx context.Context, selections []*Selection, expectMany, avoidsLarge bool) (Observation, error) {
+	o := Observation{avoidsLarge: avoidsLarge}
 	var inline *Selection     // the SELECT whose rows the query returns
 	var separate []*Selection // the SELECTs whose rows are read after the query
 	for _, sel := range selections {
@@ -88,6 +104,10 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 		return o, ErrManyRows
 	}
 
+	if inline != nil && len(separate) == 0 && s.mayStream() {
+		s.streamAfter = MaxListedRows + 1
+		inline.streamAfter = s.streamAfter
+	}
 	if inline == nil || expectMany {
 		out, err := s.run(ctx)
 		o.Result = out.Result
@@ -100,12 +120,20 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 			return o, err
 		}
 	}
+	s.Session.NoteFoundRows(len(o.Result.Extra))
 	for _, sel := range separate { // Read the rows again, to catch any that started to match just before the query.
 		if _, err := o.addMatching(ctx, sel, true /* keysOnly */); err != nil {
 			return o, err
 		}
 	}
 	return o, nil
+}
+
+// mayStream reports whether the application can read the query's rows from the connection.
+func (s *Step) mayStream() bool {
+	// In SQLite, an open result can block the writes that the application makes on other connections while it iterates.
+	blocksWriters := !s.caps.RowLocks && s.State.Bare()
+	return s.fetch == session.Stream && s.Request.Query && !blocksWriters && !s.Session.HasUsedSpare()
 }
 
 // WithoutRows returns a new Step for the same query, with an added condition that excludes the rows with the given
@@ -125,7 +153,7 @@ func (s *Step) WithoutRows(table *schema.Table, keys [][]any) (*Step, error) {
 	st.Reads.Summary = s.Statement.Reads.Summary
 	args = slices.Concat(s.Args[:position], args, s.Args[position:])
 	request := session.Request{SQL: text, Args: args, Query: s.Request.Query, Parsed: &st}
-	return NewStep(s.Env, Call{Request: request, Args: args, Fetch: s.fetch, LocksReads: true}), nil
+	return NewStep(s.Env, Call{Request: request, Args: args, Fetch: s.fetch, LocksReads: true, TracksReads: s.tracksReads}), nil
 }
 
 // IsLong reports whether the query has returned too many rows to be checked.
@@ -134,12 +162,12 @@ func (o *Observation) IsLong() bool { return len(o.Result.Extra) > MaxListedRows
 // addReturned runs the query with hidden columns, and adds the returned rows to the observation. It skips the run if an
 // earlier run without these columns has already returned too many rows.
 func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
-	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
+	tables, names := o.hiddenColumns(sel, false /* keysOnly */)
 	if !o.IsLong() {
 		sel.Statement = sel.PlainKeys // the form of the SELECT that has no added locking clauses
 		out, err := runReturningColumns(ctx, sel.Step, names)
 		if err != nil {
-			return err
+			return cmp.Or(err, out.Close())
 		}
 		o.Result = out.Result
 	}
@@ -179,7 +207,7 @@ func (s *Step) runReturningValues(ctx context.Context, sel *Selection) (outcome,
 // addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and adds them to the
 // observation. If there are more than maxMatchedRows, it adds nothing and returns false.
 func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (withinLimit bool, _ error) {
-	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
+	tables, names := o.hiddenColumns(sel, keysOnly)
 	lists := make([]string, len(tables))
 	for i, t := range tables {
 		tables[i].KeysOnly = keysOnly

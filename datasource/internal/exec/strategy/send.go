@@ -1,6 +1,7 @@
 package strategy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -8,7 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
+
+var errSortsByHiddenColumn error = sqlparse.Refuse("an ORDER BY position beyond the select list", "correct the position")
 
 // outcome holds the result of the application's statement, and its number of affected rows.
 type outcome struct {
@@ -34,6 +38,7 @@ func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, erro
 		// Limit the rows that a protected query buffers. For a larger result, the
 		// query falls back to running unprotected and streamed.
 		cmd.MaxRows = maxReadRows
+		cmd.StreamAfter = s.streamAfter
 	}
 	var result session.Result
 	written, err := s.countWritesDuring(ctx, func() (err error) {
@@ -48,6 +53,9 @@ func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, erro
 		return outcome{}, err
 	}
 	s.Changed = plan.Writes(s.Statement)
+	if cmd.Extra > 0 && s.sortsBeyond(result.Width) {
+		return outcome{}, cmp.Or(result.Close(), errSortsByHiddenColumn)
+	}
 	if s.Changed && !s.Statement.Returns {
 		result.Rows = nil
 	}
@@ -56,6 +64,13 @@ func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, erro
 		return outcome{}, fmt.Errorf("table %s: count the rows changed: %w", s.Statement.Table, err)
 	}
 	return outcome{Result: result, count: int(count)}, nil
+}
+
+// sortsBeyond reports whether a query's ORDER BY has a position beyond the application's columns, whose number is width.
+// The database accepts that mistake only because of AT's hidden columns.
+func (s *Step) sortsBeyond(width int) bool {
+	st := s.Request.Parsed
+	return st.Reads != nil && !plan.Writes(st) && 0 < width && width < st.Reads.LastSortPosition
 }
 
 // run sends the statement as the application wrote it.

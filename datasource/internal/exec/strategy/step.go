@@ -79,6 +79,9 @@ type Step struct {
 	dialect  dialect.Dialect
 	caps     dialect.Capabilities
 	recorder journal.Recorder
+	// tracksReads is Call.TracksReads. streamAfter is the Command.StreamAfter of the application's query.
+	tracksReads bool
+	streamAfter int
 	// foundPerTarget holds the number of rows that the statement found in each target. It is set only if the recorded changes do
 	// not give these numbers.
 	foundPerTarget []int
@@ -123,6 +126,7 @@ func NewStep(env Env, call Call) *Step {
 		caps:       env.Session.Caps,
 		recorder:   env.Journal.Recorder(scope.XID),
 	}
+	s.tracksReads = call.TracksReads
 	s.recorder.Statement = call.Request.Parsed
 	s.recorder.Args = call.Args
 	s.recorder.Callback = s.Callback
