@@ -58,6 +58,9 @@ func (c *Conn) noteText(query string) {
 // Enter returns the scope in which a SQL text runs. The adapter must call it before each text of the application. If
 // the scope is protected, the adapter passes the text to Execute. Otherwise it passes the text straight to the driver.
 func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
+	if err := c.session.RestoreFoundRows(ctx, query); err != nil {
+		return Scope{}, err
+	}
 	c.noteText(query)
 	scope, err := c.scopeForText(ctx, query)
 	if scope.Tolerant {

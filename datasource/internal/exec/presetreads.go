@@ -331,6 +331,11 @@ func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, re
 	}
 
 	s.result, err = read()
+	if err == nil && s.result.Tail != nil {
+		t.finishAfter(ctx, s.result.Tail, checkpoint)
+		return nil, nil
+	}
+	t.recordError(s.result.Close(), false /* changed */)
 	if checkpoint != nil && (err == nil || retry.IsHarmless(err)) {
 		if releaseErr := checkpoint.Release(ctx); releaseErr != nil {
 			return nil, releaseErr
@@ -353,6 +358,20 @@ func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, re
 		t.state.Abort(obstacle) // this makes the retry policy restart the transaction
 	}
 	return obstacle, nil
+}
+
+// finishAfter completes a protected read once its rows have left the connection. checkpoint may be nil.
+func (t *Tx) finishAfter(ctx context.Context, tail Tail, checkpoint *attempt.Checkpoint) {
+	if t.state.Implicit() {
+		return
+	}
+	tail.OnEnd(func(err error) error {
+		if err == nil && checkpoint != nil {
+			err = checkpoint.Release(context.WithoutCancel(ctx))
+		}
+		t.recordError(err, false /* changed */)
+		return err
+	})
 }
 
 // readMode chooses how a query locks its rows under a preset. It avoids database

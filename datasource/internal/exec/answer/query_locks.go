@@ -164,7 +164,8 @@ func (q *Query) hasValues(ctx context.Context, read reader, table *schema.Table,
 	}
 	same := func(a, b image.Field) bool {
 		ignored := q.step.ReadsShared(table) && counter.IsCounter(table, a.Name)
-		return ignored || image.FieldFingerprint(table, a) == image.FieldFingerprint(table, b)
+		seen := image.Fingerprint(a.Value)
+		return ignored || seen == image.Fingerprint(b.Value) || seen == image.FingerprintAlias(table, b)
 	}
 	for _, row := range rows {
 		key := image.RowFingerprint(table, row)

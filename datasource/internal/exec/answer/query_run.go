@@ -131,7 +131,7 @@ func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
 		values = append(values, image.RowFingerprint(t.Table, row))
 		if !r.request.Locked {
 			for _, field := range row {
-				values = append(values, image.FieldFingerprint(t.Table, field))
+				values = append(values, image.Fingerprint(field.Value))
 			}
 		}
 		changed, inserted := journal.HasChanged(values[0])

@@ -282,14 +282,16 @@ func (w write) isRelative(t plan.Target, position int) bool {
 func (r rowChange) columnWrites(table *schema.Table, columns []ext.ColumnWrite, ownRow bool) (written []ext.ColumnWrite) {
 	for _, c := range columns {
 		c.Overwrites = c.Overwrites && !ownRow
-		if f, found := r.before.Field(c.Name); found {
-			c.Before = image.FieldFingerprint(table, f)
+		before, found := r.before.Field(c.Name)
+		if found {
+			c.Before = image.Fingerprint(before.Value)
 		}
 		if f, found := r.after.Field(c.Name); found {
-			c.After = image.FieldFingerprint(table, f)
+			c.After = image.Fingerprint(f.Value)
 		}
 		modified := r.before != nil && c.Before != c.After
 		if c.Overwrites || modified {
+			c.BeforeAlias = image.FingerprintAlias(table, before)
 			written = append(written, c)
 		}
 	}

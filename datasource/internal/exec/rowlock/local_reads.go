@@ -181,9 +181,13 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 			continue
 		}
 		known := &read.values[i].value
+		if *known == c.BeforeAlias {
+			*known = c.Before
+		}
 		switch {
 		case *known != c.Before && !c.Overwrites:
 			own.add(w.Row, c.Name, c.Before, c.After)
+			own.addAlias(w.Row, c.Name, c.Before, c.BeforeAlias)
 		case *known == c.Before, own.lead(ctx, w.Row, c.Name, *known, c.Before), own.acceptsUnknownWriter(ctx, read, w.Row, c.Name):
 			*known = c.After
 		default:

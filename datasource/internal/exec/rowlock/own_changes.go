@@ -47,6 +47,14 @@ func (o *ownChanges) add(row uint64, column string, before, after uint64) {
 	o.byRow[row] = append(o.byRow[row], valueChange{column, before, after})
 }
 
+// addAlias records that two fingerprints stand for the same value, unless alias is 0.
+func (o *ownChanges) addAlias(row uint64, column string, value, alias uint64) {
+	if alias != 0 {
+		o.add(row, column, value, alias)
+		o.add(row, column, alias, value)
+	}
+}
+
 // include reports whether the transaction has changed the row.
 func (o *ownChanges) include(ctx context.Context, row uint64) bool {
 	o.load(ctx)
@@ -165,6 +173,7 @@ func (o *ownChanges) addEntry(table *schema.Table, entry undo.Entry) {
 			for _, field := range row {
 				pair := values[cell{key, field.Name}]
 				pair[side] = image.RecordedFingerprint(table, field)
+				o.addAlias(key, field.Name, pair[side], image.FingerprintAlias(table, field))
 				values[cell{key, field.Name}] = pair
 			}
 		}

@@ -163,7 +163,7 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 	if len(rows) == 0 {
 		return nil
 	}
-	request := ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows}
+	request := ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows, Aliases: true}
 	stale, err := l.source.Optional.ReadTracker.CheckWrites(ctx, l.xid(), l.source.ResourceID, request)
 	if errors.Is(err, errors.ErrUnsupported) {
 		firstOverwrite := slices.IndexFunc(rows, ext.RowWrite.Overwrites)
