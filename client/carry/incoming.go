@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -125,7 +126,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 			receipt = in.scope.Reply(final)
 		}
 	}()
-	err = handle()
+	txstack.Run(func() { err = handle() })
 	panicErr = nil
 	return "", err
 }

@@ -265,7 +265,10 @@ func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, cal
 	}
 	s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, false /* member */)
 	s.tx.conn.source.oversizedQueries.update(s.step.Statement.Reads.Summary, p.query.Long)
-	return nil, s.tx.conn.admitUnprotected(ctx, s.tx.state.Scope(), call.Request, p.query.Gap)
+	if err := s.tx.conn.admitUnprotected(ctx, s.tx.state.Scope(), call.Request, p.query.Gap); err != nil {
+		return nil, cmp.Or(s.result.Close(), err)
+	}
+	return nil, nil
 }
 
 // lockIfPossible runs the statement's queries with global locks on their rows; see Step.LockReads. It returns an
@@ -327,6 +330,11 @@ func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, re
 	}
 
 	s.result, err = read()
+	if err == nil && s.result.Tail != nil {
+		t.finishAfter(ctx, s.result.Tail, checkpoint)
+		return nil, nil
+	}
+	t.recordError(s.result.Close(), false /* changed */)
 	if checkpoint != nil && (err == nil || retry.IsHarmless(err)) {
 		if releaseErr := checkpoint.Release(ctx); releaseErr != nil {
 			return nil, releaseErr
@@ -349,6 +357,20 @@ func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, re
 		t.state.Abort(obstacle) // this makes the retry policy restart the transaction
 	}
 	return obstacle, nil
+}
+
+// finishAfter completes a protected read once its rows have left the connection. checkpoint may be nil.
+func (t *Tx) finishAfter(ctx context.Context, tail Tail, checkpoint *attempt.Checkpoint) {
+	if t.state.Implicit() {
+		return
+	}
+	tail.OnEnd(func(err error) error {
+		if err == nil && checkpoint != nil {
+			err = checkpoint.Release(context.WithoutCancel(ctx))
+		}
+		t.recordError(err, false /* changed */)
+		return err
+	})
 }
 
 // readMode chooses how a query locks its rows under a preset. It avoids database

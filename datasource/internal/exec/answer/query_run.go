@@ -139,7 +139,7 @@ func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
 		values = append(values, image.RowFingerprint(t.Table, row))
 		if !r.request.Locked {
 			for _, field := range row {
-				values = append(values, image.FieldFingerprint(t.Table, field))
+				values = append(values, image.Fingerprint(field.Value))
 			}
 		}
 		changed, inserted := changes.HasChanged(values[0])
@@ -165,7 +165,7 @@ func originalValues(t strategy.TableRows, row uint64) []uint64 {
 	values := []uint64{row}
 	for _, c := range t.Columns {
 		field, _ := original.Field(c.Name)
-		values = append(values, image.FieldFingerprint(t.Table, field))
+		values = append(values, image.Fingerprint(field.Value))
 	}
 	return values
 }
