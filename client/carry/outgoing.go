@@ -218,7 +218,8 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 		o.cachedReply = true
 	}
 
-	serviceHasReplied := receipt != nil || (err == nil && receiptDue)
+	_, isAnswer := err.(inflight.Answer)
+	serviceHasReplied := receipt != nil || isAnswer || (err != nil && inflight.AcceptsErrors(ctx)) || (err == nil && receiptDue)
 	if o.call.Repeatable && serviceHasReplied && !o.repeatable {
 		err = cmp.Or(err, refuseUnconfirmed(ctx, o.name))
 	}

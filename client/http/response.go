@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 // This file records the outcome of an HTTP call that was made in a global
@@ -31,6 +32,8 @@ func recordResponse(r *nethttp.Request, call *carry.Outgoing, response *nethttp.
 		call.MayOutlast()
 	}
 	switch {
+	case status/100 == 4 && status != nethttp.StatusRequestTimeout && status != nethttp.StatusTooManyRequests:
+		_ = call.Done(inflight.Answer{Err: callErr}, response.Header)
 	case callErr != nil:
 		_ = call.Done(callErr, response.Header)
 	case status == nethttp.StatusMovedPermanently, status == nethttp.StatusTemporaryRedirect,

@@ -16,7 +16,7 @@ func (r bufferedRows) Append(more exec.Rows) { r.KeptRows.Append(more.(bufferedR
 // bufferResult reads rows into memory, within the limits of cmd. The last cmd.Extra columns were added by AT, so they go
 // to result.Extra and are hidden from the application. A result without any columns has no Rows.
 func (c *innerConn) bufferResult(rows driver.Rows, cmd exec.Command) (exec.Result, error) {
-	bounded := &boundedRows{OwnedRows: wrap.OwnedRows{Rows: rows}, maxRows: cmd.MaxRows, streamAfter: cmd.StreamAfter}
+	bounded := &boundedRows{OwnedRows: wrap.OwnedRows{Rows: rows}, cmd: cmd}
 	kept, extra, err := wrap.Keep(bounded, cmd.Extra)
 	if err != nil {
 		return exec.Result{}, err
@@ -25,7 +25,7 @@ func (c *innerConn) bufferResult(rows driver.Rows, cmd exec.Command) (exec.Resul
 	if result.Width+cmd.Extra > 0 {
 		result.Rows = bufferedRows{kept}
 	}
-	if bounded.paused() {
+	if bounded.paused {
 		tail := newTail(rows, result.Width)
 		kept.ContinueWith(tail)
 		result.Tail = tail
@@ -61,33 +61,42 @@ func (c *innerConn) bufferTail() {
 	}
 }
 
-// boundedRows applies the MaxRows and StreamAfter of an exec.Command. After streamAfter rows it pauses: it reports the end
+// boundedRows applies the MaxRows and StreamAfter of an exec.Command. Where streaming begins, it pauses: it reports the end
 // of the result, but leaves the driver's rows open.
 type boundedRows struct {
 	wrap.OwnedRows
-	count, maxRows, streamAfter int
+	cmd          exec.Command
+	count, bytes int
+	paused       bool
 }
 
-func (r *boundedRows) paused() bool { return r.streamAfter > 0 && r.count == r.streamAfter }
-
 func (r *boundedRows) Next(dest []driver.Value) error {
-	if r.paused() {
+	if r.paused {
 		return io.EOF
 	}
 	if err := r.Rows.Next(dest); err != nil {
 		return err
 	}
 	r.count++
-	if r.maxRows > 0 && r.count > r.maxRows {
+	for _, value := range dest {
+		switch v := value.(type) {
+		case []byte:
+			r.bytes += len(v)
+		case string:
+			r.bytes += len(v)
+		}
+	}
+	r.paused = r.cmd.Streams(r.count, len(dest), r.bytes)
+	if r.cmd.MaxRows > 0 && r.count > r.cmd.MaxRows {
 		return exec.ErrTooManyRows
 	}
 	return nil
 }
 
-func (r *boundedRows) HasNextResultSet() bool { return !r.paused() && r.OwnedRows.HasNextResultSet() }
+func (r *boundedRows) HasNextResultSet() bool { return !r.paused && r.OwnedRows.HasNextResultSet() }
 
 func (r *boundedRows) Close() error {
-	if r.paused() {
+	if r.paused {
 		return nil
 	}
 	return r.Rows.Close()

@@ -9,22 +9,22 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// expressionQueries return the name of each generated column, and a text that contains its expression.
-var expressionQueries = map[schema.Dialect]string{
-	schema.MySQL: `SELECT column_name, generation_expression FROM information_schema.columns` + inTable + ` AND generation_expression <> ''`,
-	schema.PostgreSQL: `SELECT a.attname::text, pg_catalog.pg_get_expr(d.adbin, d.adrelid)::text
+// These queries return the name of each generated column, and a text that contains its expression.
+const (
+	mysqlExpressions    = `SELECT column_name, generation_expression FROM information_schema.columns` + inTable + ` AND generation_expression <> ''`
+	postgresExpressions = `SELECT a.attname::text, pg_catalog.pg_get_expr(d.adbin, d.adrelid)::text
 		FROM pg_catalog.pg_attribute AS a JOIN pg_catalog.pg_attrdef AS d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-		WHERE a.attrelid = $1::text::oid AND a.attgenerated <> ''`,
-	schema.SQLite: `SELECT c.name, m.sql FROM pragma_table_xinfo(?1, 'main') AS c, main.sqlite_master AS m
-		WHERE c.hidden > 1 AND m.type = 'table' AND m.name = ?1`,
-}
+		WHERE a.attrelid = $1::text::oid AND a.attgenerated <> ''`
+	sqliteExpressions = `SELECT c.name, m.sql FROM pragma_table_xinfo(?1, 'main') AS c, main.sqlite_master AS m
+		WHERE c.hidden > 1 AND m.type = 'table' AND m.name = ?1`
+)
 
 // readDependents fills in t.Dependents. args identify the table.
-func readDependents(ctx context.Context, conn Queryer, d schema.Dialect, t *schema.Table, args ...any) error {
+func readDependents(ctx context.Context, conn Queryer, t *schema.Table, query string, args ...any) error {
 	if !slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Generated }) {
 		return nil
 	}
-	rows, err := conn.Query(ctx, expressionQueries[d], args...)
+	rows, err := conn.Query(ctx, query, args...)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func readDependents(ctx context.Context, conn Queryer, d schema.Dialect, t *sche
 		if r.err != nil {
 			return r.err
 		}
-		if d == schema.SQLite {
+		if query == sqliteExpressions {
 			expressions[name] = sqliteExpressionOf(name, expressions[name])
 		}
 	}

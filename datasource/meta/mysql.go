@@ -66,7 +66,7 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 	if err != nil {
 		return nil, err
 	}
-	if err := readDependents(ctx, conn, schema.MySQL, t, tableArgs(n)...); err != nil {
+	if err := readDependents(ctx, conn, t, mysqlExpressions, tableArgs(n)...); err != nil {
 		return nil, err
 	}
 	for _, name := range t.PrimaryKey {

@@ -40,7 +40,7 @@ func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table
 	if err := readPostgresKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if err := readDependents(ctx, conn, schema.PostgreSQL, t, postgresOID(t)); err != nil {
+	if err := readDependents(ctx, conn, t, postgresExpressions, postgresOID(t)); err != nil {
 		return nil, err
 	}
 	for _, c := range t.Columns {

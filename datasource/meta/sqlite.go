@@ -18,7 +18,7 @@ func readSQLite(ctx context.Context, conn Queryer, n tableName) (*schema.Table, 
 	if err := readSQLiteColumns(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if err := readDependents(ctx, conn, schema.SQLite, t, t.Name); err != nil {
+	if err := readDependents(ctx, conn, t, sqliteExpressions, t.Name); err != nil {
 		return nil, err
 	}
 	if err := readSQLiteKey(ctx, conn, t); err != nil {

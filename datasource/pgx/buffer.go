@@ -45,6 +45,7 @@ func bufferResult(rows pgx.Rows, cmd exec.Command) (result exec.Result, err erro
 	fields := rows.FieldDescriptions()
 	visible := max(len(fields)-cmd.Extra, 0) // a failed query has no fields
 	b := &bufferedRows{fields: slices.Clone(fields[:visible])}
+	size := 0
 	for rows.Next() {
 		if cmd.MaxRows > 0 && len(b.remaining) == cmd.MaxRows {
 			return exec.Result{}, exec.ErrTooManyRows
@@ -55,7 +56,10 @@ func bufferResult(rows pgx.Rows, cmd exec.Command) (result exec.Result, err erro
 		}
 		b.remaining = append(b.remaining, cloneRow(rows.RawValues()[:visible]))
 		result.Extra = append(result.Extra, extra)
-		if len(b.remaining) == cmd.StreamAfter {
+		for _, value := range rows.RawValues() {
+			size += len(value)
+		}
+		if cmd.Streams(len(b.remaining), len(fields), size) {
 			b.continueWith(rows)
 			result.Tail = b.tail
 			break

@@ -80,9 +80,6 @@ func (u *columnUse) IsFromClock(column string) bool {
 	return slices.ContainsFunc(u.assignments, func(a assignment) bool { return a.fromClock && strings.EqualFold(a.column, column) })
 }
 
-// HasLimit reports whether the statement may return only some of the rows that match it.
-func (u *columnUse) HasLimit() bool { return u.names["limit"] || u.names["fetch"] || u.names["offset"] }
-
 func (s *source) lowerName(i int) string {
 	name, _ := s.name(i)
 	return strings.ToLower(name)

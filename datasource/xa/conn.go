@@ -147,6 +147,9 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	if err != nil {
 		return nil, err
 	}
+	if err := c.admitReads(ctx, xid, st.query); err != nil {
+		return nil, err
+	}
 	work := func() (err error) {
 		st.result, err = run(ctx)
 		return err
@@ -172,7 +175,7 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	if err != nil {
 		return nil, err
 	}
-	if err := c.admitQuery(ctx, xid, st.query); err != nil {
+	if err := c.admitReads(ctx, xid, st.query); err != nil {
 		return nil, err
 	}
 	work := func() (err error) {

@@ -166,3 +166,9 @@ func AcceptErrors(ctx context.Context) context.Context {
 
 // AcceptsErrors reports whether ctx comes from AcceptErrors.
 func AcceptsErrors(ctx context.Context) bool { return ctx.Value(acceptErrorsKey{}) != nil }
+
+// Answer wraps the error of a call to which the called application has given a definite answer, such as HTTP's 404. That
+// answer may depend on the application's reads.
+type Answer struct{ Err error }
+
+func (a Answer) Error() string { return a.Err.Error() }

@@ -147,6 +147,9 @@ func ParseRelease(h Head) Release { return Release{h[protocol.HeadRelease], h[pr
 // ReadHolderPrefix is the prefix of Reserve.Holder when a query, rather than a write, reserves rows.
 const ReadHolderPrefix = "read:"
 
+// LocalHolderPrefix is the prefix of Reserve.Holder for a local transaction that will register no branch.
+const LocalHolderPrefix = "local:"
+
 // Reserve queues for the rows of the lock key, before the client locks them in the database. The response is lockable
 // when it is the holder's turn. Otherwise it has a Conflict.
 //

@@ -97,8 +97,8 @@ type ReadChecked struct {
 	// a table of `from` in another. An older query may show half of that transaction, and should run again. The key is
 	// absent without `from`, and up to release 0.6.0.
 	WholeForMicros int64 `head:"qiao-whole-for"`
-	// A transaction of `branches` has changed one of the rows in a branch that is not listed, and has committed since the
-	// snapshot began. So the query does show half of that transaction.
+	// A transaction of `branches` has changed one of the rows, or a table of `from`, in a branch that is not listed, and
+	// has committed since the snapshot began. So the snapshot has half of that transaction.
 	MissesBranch bool `head:"qiao-misses-branch"`
 	Invalid
 }

@@ -62,14 +62,18 @@ func appendChangedRows(rows []uint64, b *storage.Branch) []uint64 {
 	}
 	// The store has accepted the lock key, so parsing it cannot fail.
 	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error {
-		hash := rowHash(table, pk)
-		if _, shared := b.SharedAt(offset); shared {
-			hash |= sharedBit
-		}
-		rows = append(rows, hash)
+		rows = append(rows, changeHash(b, table, pk, offset))
 		return nil
 	})
 	return rows
+}
+
+// changeHash returns the hash of the row at an offset in the lock key of b.
+func changeHash(b *storage.Branch, table, pk string, offset int) uint64 {
+	if _, shared := b.SharedAt(offset); shared {
+		return rowHash(table, pk) | sharedBit
+	}
+	return rowHash(table, pk)
 }
 
 // releasedBranches yields the branches that have changed rows, and that lose their locks in the transition from the

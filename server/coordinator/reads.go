@@ -209,12 +209,12 @@ func (c *Coordinator) noteRead(
 ) (checked ext.ReadChecked, _ error) {
 	age := time.Duration(read.AgeMicros) * time.Microsecond
 	clean := free && decided.CleanFor-assumedTransit > age
-	if free && len(read.From) > 0 {
+	if len(read.Branches) > 0 || (free && len(read.From) > 0) {
 		rows, _ := q.rowKeys() // check has parsed the same keys.
 		hashes := hashesOfRead(rows, q.Shared)
 		wholeFor := c.splits.wholeFor(hashes, read.From, c.cfg.Clock)
 		checked.WholeForMicros = wholeFor.Microseconds()
-		checked.MissesBranch = c.splits.missesBranch(hashes, c.resourcesOf(m), read.Branches, c.cfg.Clock().Add(-age-assumedTransit))
+		checked.MissesBranch = c.splits.missesBranch(hashes, c.resourcesOf(m), read, c.cfg.Clock().Add(-age-assumedTransit))
 		clean = clean && wholeFor-assumedTransit > age
 	}
 

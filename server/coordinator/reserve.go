@@ -123,7 +123,7 @@ func (r *reservation) check(ctx context.Context) {
 			// The check for lost updates needs to know when a query got its turn.
 			r.c.noteTurn(r.m)
 		}
-		if r.extension.Wait.N == 0 && len(r.Shared) > 0 { // This is how a debit outside of global transactions checks its locks.
+		if len(r.Shared) > 0 && strings.HasPrefix(r.Holder, ext.LocalHolderPrefix) { // This is how a debit outside of global transactions checks its locks.
 			r.c.repeatable.noteLockCheck(&r.lockRequest, r.extension.Shared, r.extension.Groups)
 		}
 		r.grant()

@@ -27,34 +27,35 @@ type splitCommits struct {
 
 // branchChange records that a branch has changed a row.
 type branchChange struct {
-	transaction, branch, resource, row uint64
-	committedAt                        time.Time
+	transaction, branch, resource, table, row uint64
+	committedAt                               time.Time
 }
 
 // noteBranch adds the changes of b to recent.
-func (c *splitCommits) noteBranch(transaction int64, b *storage.Branch, rows []uint64, now time.Time) {
-	if len(rows) == 0 || b.Status == protocol.BranchPhaseOneFailed {
+func (c *splitCommits) noteBranch(transaction int64, b *storage.Branch, now time.Time) {
+	if ext.LocksOnly(b.ApplicationData) || b.Status == protocol.BranchPhaseOneFailed {
 		return
 	}
 	resource := maphash.String(dirtySeed, b.ResourceID)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, row := range rows {
+	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // The store has accepted the lock key.
 		if c.next == len(c.recent) {
 			c.recent = append(c.recent, branchChange{})
 		}
-		c.recent[c.next] = branchChange{uint64(transaction), uint64(b.ID), resource, row, now}
+		c.recent[c.next] = branchChange{uint64(transaction), uint64(b.ID), resource, maphash.String(dirtySeed, table), changeHash(b, table, pk, offset), now}
 		c.next = (c.next + 1) % releasesPerGeneration
-	}
+		return nil
+	})
 }
 
-// missesBranch computes ext.ReadChecked.MissesBranch for a snapshot that has the undo records seen.
-func (c *splitCommits) missesBranch(rows []uint64, resources []string, seen [][2]uint64, began time.Time) bool {
-	if len(seen) == 0 {
+// missesBranch computes ext.ReadChecked.MissesBranch.
+func (c *splitCommits) missesBranch(rows []uint64, resources []string, read ext.CheckRead, began time.Time) bool {
+	if len(read.Branches) == 0 {
 		return false
 	}
 	ids := map[uint64]bool{} // Transactions and branches get their ids from one sequence.
-	for _, pair := range seen {
+	for _, pair := range read.Branches {
 		ids[pair[0]] = true
 		ids[pair[1]] = true
 	}
@@ -66,8 +67,12 @@ func (c *splitCommits) missesBranch(rows []uint64, resources []string, seen [][2
 			return false
 		}
 		_, wasRead := slices.BinarySearch(rows, change.row)
-		return wasRead && slices.ContainsFunc(resources, func(id string) bool { return maphash.String(dirtySeed, id) == change.resource })
+		return (wasRead || hasHash(read.From, change.table)) && hasHash(resources, change.resource)
 	})
+}
+
+func hasHash(names []string, hash uint64) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return maphash.String(dirtySeed, name) == hash })
 }
 
 // noteCommit must be called before the commit of s releases its rows.
@@ -94,7 +99,7 @@ func (c *splitCommits) noteCommit(s *storage.State, clock func() time.Time) {
 	rows, pairs := make([]uint64, 0, 16), make([]uint64, 0, 64)
 	for i := range s.Branches {
 		rows = appendChangedRows(rows[:0], &s.Branches[i])
-		c.noteBranch(s.Global.ID, &s.Branches[i], rows, clock())
+		c.noteBranch(s.Global.ID, &s.Branches[i], clock())
 		for table, writer := range writers {
 			if writer == i {
 				continue

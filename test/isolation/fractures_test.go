@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -80,8 +81,10 @@ func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 		b.usePreset2(t)
 		ctx, end := b.begin(t)
 		defer end()
+		earlier := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1") // Its undo record stays in the first snapshot.
 		before := b.snapshot(ctx, t, true)
 		defer before.Rollback()
+		require.NoError(t, earlier.Commit(t.Context()))
 		transfer := b.hold(t, debit)
 		between := b.snapshot(ctx, t, true)
 		defer between.Rollback()
@@ -92,10 +95,25 @@ func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 
 		assert.Equal(t, "100 200", resultOf(before.QueryContext(ctx, list)))
 		assert.Equal(t, "70 230", resultOf(after.QueryContext(ctx, list)))
+		assert.Equal(t, "1 2", resultOf(between.QueryContext(ctx, "SELECT id FROM account WHERE id <= 2 ORDER BY id")))
 		if got := resultOf(between.QueryContext(ctx, list)); b.driver == "mysql" {
 			assert.Equal(t, "70 230", got)
 		} else {
 			assert.Contains(t, got, "run it again")
 		}
+	})
+}
+
+// A search does not wait for the rows that open transactions have taken out of its condition. If it did, a worker would
+// fail whenever another worker's job takes longer than LockWait.
+func TestAQueueWorkerDoesNotWaitForAClaimedJob(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.useNumbered(t, 2, datasource.Config{LockWait: time.Second})
+		claim := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1")
+		defer claim.Rollback(t.Context())
+		ctx, end := b.begin(t)
+		defer end()
+		assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, "SELECT id FROM account WHERE version = 0 ORDER BY id LIMIT 1")))
+		assert.Equal(t, "2 3 4 5", resultOf(b.db.QueryContext(ctx, "SELECT id FROM account WHERE version = 0 ORDER BY id")))
 	})
 }

@@ -57,7 +57,7 @@ var races = []race{
 	{"save if different", loadVoucher, "", set("n = 110") + " AND n <> 110", ifRepeatable},
 	{"watermark", loadVoucher, "", set("last_updated = '2020-01-02 03:04:05'"), ifRepeatable},
 	{"first login", loadVoucher, "", set("last_login = CURRENT_TIMESTAMP"), ifRepeatable},
-	{"heartbeat", loadVoucher, "", set("seen_at = CURRENT_TIMESTAMP"), ifRepeatable},
+	{"heartbeat", loadVoucher, "", set("polled_at = CURRENT_TIMESTAMP"), ifRepeatable},
 	{"clear a cart", loadLines, addLine, clearLines, ifRepeatable},
 	{"check and debit", loadVoucher, "", set("n = n - 80"), ifRepeatable},
 	{"write skew", loadVoucher, set("n = 0"), addOwnLine, ifRepeatable},
@@ -68,6 +68,7 @@ var races = []race{
 	{"write that misses", set("n = 0") + " AND state = 1", set("state = 1"), addOwnLine, ifRepeatable},
 	{"other source", "SELECT doubled FROM voucher WHERE id = #", "", set("state = 1"), ifRepeatable},
 
+	{"prune and add", loadLines + " AND id < 0", addLine, clearLines + ";" + addOwnLine, never},
 	{"other row", loadVoucher, addLine, set("n = 110"), never},
 	{"phantom", loadLines, addLine, addOwnLine, never},
 	{"replace alone", loadLines + " AND id < 0", set("n = 0"), addLine + ";" + clearLines + ";" + addOwnLine, never},
@@ -78,14 +79,14 @@ var races = []race{
 
 func (b *bank) createVouchers(t *testing.T) {
 	run(t.Context(), t, b.usual, "CREATE TABLE voucher (id INT PRIMARY KEY, n INT, doubled INT GENERATED ALWAYS AS (n * 2) STORED, state INT, "+
-		"used_at TIMESTAMP NULL, last_updated TIMESTAMP NULL, last_login TIMESTAMP NULL, seen_at TIMESTAMP NULL)")
+		"used_at TIMESTAMP NULL, last_updated TIMESTAMP NULL, last_login TIMESTAMP NULL, polled_at TIMESTAMP NULL)")
 	run(t.Context(), t, b.usual, "CREATE TABLE line (id INT PRIMARY KEY, parent INT)")
 }
 
 // runRace returns the result of the first transaction. other runs the statements of the second.
 func (b *bank) runRace(t *testing.T, c race, id int, opts tm.Options, style func(string) sale, other func(string) error) error {
 	fill := strings.NewReplacer("#", fmt.Sprint(id)).Replace
-	run(t.Context(), t, b.usual, fill("INSERT INTO voucher (id, n, state, seen_at) VALUES (#, 100, 0, '2020-01-01 00:00:00')"))
+	run(t.Context(), t, b.usual, fill("INSERT INTO voucher (id, n, state, polled_at) VALUES (#, 100, 0, '2020-01-01 00:00:00')"))
 	run(t.Context(), t, b.usual, fill("INSERT INTO line VALUES (#1, #), (#2, #)"))
 	if c.other == "" {
 		c.other = c.write

@@ -2,6 +2,7 @@ package isolation
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -65,6 +66,7 @@ func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
 			check("SELECT "+list+" FROM entry", nil, true)
 			check("SELECT "+list+" FROM entry WHERE id > 0", nil, true)
 		}
+		check("SELECT id, '"+strings.Repeat("x", 8000)+"' FROM entry", nil, true) // large enough to stream
 		assert.Empty(t, w.take())
 	})
 }
@@ -188,7 +190,10 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 			return nil // The commit must fail even if the application ignores the error.
 		}
 	}
-	current := qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _ = query(r.Context()) }), qiaohttp.Config{})
+	current := qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Padding", strings.Repeat("x", 3900)) // leaves little room for the receipt
+		_ = query(r.Context())
+	}), qiaohttp.Config{})
 	callCurrent := serve(current)
 	callOlder := serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set(carry.KeyCall, strings.Replace(r.Header.Get(carry.KeyCall), ";repeatable=1", "", 1))
@@ -211,6 +216,7 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 		"a receipt without the note": callStarter,
 		"a query by an older SDK":    func(ctx context.Context) error { return callOlder(datasource.AllowDirty(ctx)) },
 		"no preset":                  func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.usual) },
+		"an answer of 404":           serve(http.NotFoundHandler()),
 		"no reply": func(ctx context.Context) error {
 			carry.Pairs(ctx)
 			return nil
@@ -236,6 +242,25 @@ func TestRepeatableReadRefusesQueriesUnderXA(t *testing.T) {
 	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
 		assert.ErrorIs(t, b.db.QueryRowContext(ctx, loadAccount).Scan(new(int)), tm.ErrCannotValidate)
 		assert.Equal(t, "300", resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), loadAccount)))
+		assert.ErrorIs(t, inAutocommit("INSERT INTO pg_fees SELECT n FROM account")(ctx, b.db), tm.ErrCannotValidate)
 		return inAutocommit(updateAccount)(ctx, b.db)
 	}))
+}
+
+func TestRepeatableReadCoversTheSubqueriesOfWrites(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.usePreset2(t)
+		assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
+			run(ctx, t, b.db, "UPDATE account SET n = 0 WHERE id = 1 AND NOT EXISTS (SELECT 1 FROM owner WHERE name = 'cho')")
+			b.commit(t, "INSERT INTO owner VALUES (3, 'cho')")
+			return nil
+		}), tm.ErrLockConflict)
+	})
+}
+
+func TestRepeatableReadAcceptsItsOwnDebitInASnapshot(t *testing.T) {
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+	debitAndRead := inTx(sql.LevelRepeatableRead, "UPDATE account SET n = n - 1 WHERE id = 3", loadAccount)
+	assert.NoError(t, b.repeatably(t, 3, func(ctx context.Context) error { return debitAndRead(ctx, b.db) }))
 }

@@ -125,6 +125,9 @@ func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Resu
 // nil.
 func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	c.session.CallBegan = time.Now()
+	if slices.ContainsFunc(statements, readsRowCount) { // A check of its functions' versions would replace that count.
+		c.session.CallBegan = time.Time{}
+	}
 	writes := slices.ContainsFunc(statements, func(r Request) bool { return plan.Writes(r.Parsed) })
 	if err := c.source.Watch.Admit(scope.XID, writes); err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
@@ -107,4 +108,11 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	err = checkpoint.Release(ctx) // this also ends the read-only mode
 	t.recordError(err, false /* changed */)
 	return result, err
+}
+
+var rowCountFunctions = regexp.MustCompile(`(?i)\b(FOUND_ROWS|ROW_COUNT)\s*\(`)
+
+// readsRowCount reports whether a statement with function calls asks MySQL about the previous statement's rows.
+func readsRowCount(r Request) bool {
+	return len(r.Parsed.Calls) > 0 && rowCountFunctions.MatchString(r.SQL)
 }

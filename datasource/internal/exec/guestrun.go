@@ -22,7 +22,7 @@ func (t *Tx) guestOf(ctx context.Context) *inflight.Scope {
 	if t.state.Scope().XID != "" || xid.EnclosingSaga(ctx) == "" {
 		return nil
 	}
-	if run := inflight.ScopeOf(ctx); run.IsInitiator() {
+	if run := inflight.ScopeOf(ctx); run.IsInitiator() && !run.Repeatable() { // The queries of a guest are not checked.
 		return run
 	}
 	return nil

@@ -192,7 +192,7 @@ func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
 func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
-	case a.repeatable():
+	case validatesAnswer(ctx, w.step):
 		return a.wrongAnswerError(w, &rm.LockConflict{Message: "another transaction has changed a row that the statement has left unchanged"})
 	case result == answerUnknown && !metHolder, a.hasCleanSnapshot(ctx, w):
 		return nil
@@ -321,7 +321,7 @@ func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) e
 // The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
 // increases the number of unproven answers.
 func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) error {
-	strict := a.conn.Source.DecidedAnswers || a.repeatable() || errors.Is(reason, errCallerTimesOut)
+	strict := a.conn.Source.DecidedAnswers || validatesAnswer(ctx, d.step) || errors.Is(reason, errCallerTimesOut)
 	if reason == nil || !strict || errors.Is(reason, errRowsUnreadable) {
 		return a.warn(ctx, d, reason)
 	}
@@ -341,7 +341,7 @@ func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
 	if reason == nil {
 		return nil
 	}
-	if a.repeatable() {
+	if validatesAnswer(ctx, d.step) {
 		return fmt.Errorf("%w: the statement [%s] has left a row unchanged, and %v; select the row by its primary key first, and change it only if necessary",
 			protocol.ErrCannotValidate, summaryOf(d.step), reason)
 	}

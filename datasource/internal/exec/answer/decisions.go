@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -81,7 +82,7 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.obstacle = err
 		return w, nil
 	}
-	if s := d.step; s.Threshold() && !a.repeatable() && s.Locks.CoordinatorShares(ctx) {
+	if s := d.step; s.Threshold() && !validatesAnswer(ctx, d.step) && s.Locks.CoordinatorShares(ctx) {
 		// A threshold update tests whether a counter has reached a bound, as in
 		// WHERE n <= 0. Ignore pending debits, because their rollback cannot make
 		// such an update match.
@@ -90,7 +91,7 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.locks = s.Journal.WithoutOwn(w.locks)
 	}
 	w.ask(ctx)
-	if !a.repeatable() { // The coordinator must record all rows.
+	if !validatesAnswer(ctx, d.step) { // The coordinator must record all rows.
 		w.ignoreUpdatedRows(ctx)
 	}
 	return w, ctx.Err()
@@ -116,7 +117,7 @@ func (w *decisionWait) ask(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		query := ext.CheckDecided{Shared: keys.SharedBytes(), Groups: keys.Groups()}
-		if w.step.State.Scope().Repeatable() {
+		if validatesAnswer(ctx, w.step) {
 			query.Statement = summaryOf(w.step)
 		}
 		if w.waited {
@@ -134,6 +135,11 @@ func (w *decisionWait) ask(ctx context.Context) {
 	if decided.CleanFor > 0 {
 		w.cleanSince = time.Now().Add(-min(decided.CleanFor, 24*time.Hour)) // CleanFor may be centuries.
 	}
+}
+
+// validatesAnswer reports whether the rows that a statement leaves unchanged count as repeatable reads.
+func validatesAnswer(ctx context.Context, s *strategy.Step) bool {
+	return s.State.Scope().Repeatable() && !sqlctx.AllowsDirty(ctx) && !sqlctx.IsBookkeeping(ctx)
 }
 
 // summaryOf returns the text of any statement without its values, as the coordinator quotes it.

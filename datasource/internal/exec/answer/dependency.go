@@ -75,6 +75,11 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dep
 		for i, t := range s.Targets {
 			deps = append(deps, unchangedRowDependencies(s, t, s.Found(i))...)
 		}
+		if validatesAnswer(ctx, s) {
+			for _, sel := range s.Selections {
+				deps = append(deps, missedRowDependencies(ctx, sel)...)
+			}
+		}
 	}
 	return deps
 }

@@ -166,8 +166,9 @@ func (q *Query) countsRange() bool {
 // testsStateOfRow reports whether a count asks if one row is in a certain state, as in WHERE id = 1 AND state = 'open'.
 // A threshold such as n > 0 is no state, because most changes of n leave the answer as it is.
 func (q *Query) testsStateOfRow(sel *strategy.Selection) bool {
-	hasThreshold := strings.ContainsAny(strings.ReplaceAll(q.step.Statement.Reads.Summary, "<>", ""), "<>")
-	return !hasThreshold && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
+	text := strings.ToUpper(q.step.Statement.Reads.Summary)
+	hasThreshold := strings.ContainsAny(strings.ReplaceAll(text, "<>", ""), "<>")
+	return strings.Contains(text, "AND") && !hasThreshold && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
 }
 
 // prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values

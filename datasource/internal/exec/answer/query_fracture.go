@@ -44,7 +44,7 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 		if q.hasNoUndoRecords(ctx, r) {
 			return true
 		}
-		if q.canUseSpare() || q.snapshotMissesBranch(ctx, r) {
+		if q.snapshotMissesBranch(ctx, r) && (q.canUseSpare() || q.hasOutdatedValues(ctx, r)) {
 			return false
 		}
 		// The snapshot may still lack a row that another branch has inserted. A failure would break correct programs.
@@ -57,20 +57,25 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 	if q.lastReserved.Empty() || q.lastReserved.Covers(lockkey.Exclusive(r.keys.String())) {
 		return false
 	}
-	current := q.readerAfterQuery(q.step)
-	if q.usesSnapshot {
-		current.stage = outsideSnapshot
-	}
-	changed := func(t strategy.TableRows) bool { return !q.hasValues(ctx, current, t.Table, t.Columns, t.Rows) }
-	if slices.ContainsFunc(r.Tables, changed) {
+	if q.dirtyRuns < 2*maxDirtyRuns && q.hasOutdatedValues(ctx, r) { // A ranking by updated_at may never settle.
 		return false
 	}
 	q.Gap = cmp.Or(q.Gap, errNewRowsKeepArriving)
 	return true
 }
 
+// hasOutdatedValues reports whether a value that the run has used differs from the current one.
+func (q *Query) hasOutdatedValues(ctx context.Context, r *queryRun) bool {
+	current := q.readerAfterQuery(q.step)
+	if q.usesSnapshot {
+		current.stage = outsideSnapshot
+	}
+	changed := func(t strategy.TableRows) bool { return !q.hasValues(ctx, current, t.Table, t.Columns, t.Rows) }
+	return slices.ContainsFunc(r.Tables, changed)
+}
+
 // snapshotMissesBranch reports whether the snapshot has some branches of a committed transaction, but lacks one that has
-// changed the run's rows. It also returns true if the coordinator does not respond.
+// changed the run's rows or tables. It also returns true if the coordinator does not respond.
 func (q *Query) snapshotMissesBranch(ctx context.Context, r *queryRun) bool {
 	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
 		return false
@@ -85,6 +90,9 @@ func (q *Query) snapshotMissesBranch(ctx context.Context, r *queryRun) bool {
 	}
 	probe := *r
 	probe.request.Tables = nil
+	if !q.canUseSpare() {
+		probe.request.From = nil // The query would fail, so the mere chance of a missing insert is not enough.
+	}
 	for _, record := range records {
 		if visible[record.XID] {
 			probe.request.Branches = append(probe.request.Branches, [2]uint64{uint64(xid.ID(record.XID)), uint64(record.BranchID)})

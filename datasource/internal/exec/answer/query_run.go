@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -170,10 +171,13 @@ func originalValues(t strategy.TableRows, row uint64) []uint64 {
 	return values
 }
 
+// mayOmitRows matches a query that may return fewer rows than its equalities select.
+var mayOmitRows = regexp.MustCompile(`(?i)[<>!~]|\b(LIMIT|FETCH|OFFSET|I?LIKE|BETWEEN|NOT|OR)\b`)
+
 // listLookup returns the lookup of a query that loads a whole list, such as the lines of an order.
 func (q *Query) listLookup(t strategy.TableRows) [][2]uint64 {
 	reads := q.step.Statement.Reads
-	if q.Untracked || !t.Selection.Inline || !reads.IsOfOneTable() || reads.HasLimit() || len(t.Selection.Names(t.Target)) > 0 {
+	if q.Untracked || !t.Selection.Inline || !reads.IsOfOneTable() || len(t.Selection.Names(t.Target)) > 0 || mayOmitRows.MatchString(reads.Summary) {
 		return nil
 	}
 	if search := journal.SearchFingerprint(t.Target, t.Selection.Args); search != 0 {

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"iter"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -258,11 +259,13 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
 }
 
+var recurringEvent = regexp.MustCompile(`(?i)last|seen|^read_?(at|time)|^viewed|visited|login|accessed|heartbeat`)
+
 // mayRecordEvent reports whether a time column may say that something has happened once, like used_at, and not when it
 // happened last, like updated_at or last_login.
 func mayRecordEvent(t *schema.Table, column string) bool {
 	c, _ := t.Column(column)
-	return c.Nullable && !counter.IsTimestamp(t, column) && !strings.Contains(strings.ToLower(column), "last")
+	return c.Nullable && !counter.IsTimestamp(t, column) && !recurringEvent.MatchString(column)
 }
 
 // looksLikeVersion reports whether a column is a timestamp, or has "version" in its name.

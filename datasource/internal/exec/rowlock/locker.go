@@ -22,6 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -113,6 +114,9 @@ func (l *Locker) limitWait(wait time.Duration) time.Duration {
 func (l *Locker) ensureRequestKey() string {
 	if l.requestKey == "" {
 		l.requestKey = l.tx.Scope().Caller.NewRequestKey()
+		if l.xid() == "" {
+			l.requestKey = ext.LocalHolderPrefix + l.requestKey
+		}
 	}
 	return l.requestKey
 }

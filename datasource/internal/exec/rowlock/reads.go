@@ -97,6 +97,8 @@ type staleWrite struct {
 	error
 	// mayBeOwnRow is true if the coordinator has no values of the row, because it has lost them or the query found none.
 	mayBeOwnRow bool
+	// readsLost is true in the first of these cases.
+	readsLost bool
 }
 
 func (e *staleWrite) Unwrap() error { return e.error }
@@ -130,17 +132,18 @@ func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
 		return nil
 	}
 
-	err := l.checkWrites(ctx, branchID, map[uint64]bool{})
+	err := l.checkWrites(ctx, branchID, map[uint64]bool{}, true /* mayHaveReadNull */)
 	if stale, ok := errors.AsType[*staleWrite](err); ok && stale.mayBeOwnRow {
 		// Try again without counting the rows that this global transaction has inserted, which are safe even if the
 		// reads are lost, or if an older snapshot has missed them.
-		return l.checkWrites(ctx, branchID, l.insertedEarlier(ctx))
+		return l.checkWrites(ctx, branchID, l.insertedEarlier(ctx), !stale.readsLost || l.hasReadChangedTable())
 	}
 	return err
 }
 
 // checkWrites sends the journal's writes to the coordinator, split into requests of about maxColumnsPerCheck columns.
-func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[uint64]bool) error {
+// Without mayHaveReadNull, a heartbeat such as checked_at = NOW() counts as no overwrite.
+func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[uint64]bool, mayHaveReadNull bool) error {
 	var rows []ext.RowWrite
 	columns := 0
 	for row := range l.journal.RowWrites(inserted) {
@@ -150,6 +153,9 @@ func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[u
 			}
 			rows = nil
 			columns = 0
+		}
+		for i := range row.Columns {
+			row.Columns[i].OverwritesNull = row.Columns[i].OverwritesNull && mayHaveReadNull
 		}
 		rows = append(rows, row)
 		columns += sizeInColumns(row)
@@ -189,7 +195,7 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 		return err
 	}
 	conflict := &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}
-	return &staleWrite{error: conflict, mayBeOwnRow: stale.Column == ""}
+	return &staleWrite{error: conflict, mayBeOwnRow: stale.Column == "", readsLost: stale.Query == ""}
 }
 
 // insertedEarlier returns the fingerprints of the rows that earlier branches of the global transaction have inserted

@@ -120,8 +120,15 @@ type Command struct {
 	// MaxRows limits the number of buffered rows, unless it is zero. A larger result fails the command with
 	// ErrTooManyRows.
 	MaxRows int
-	// StreamAfter, unless it is zero, ends the buffering after that many rows. The rest become the result's Tail.
+	// StreamAfter, unless it is zero, ends the buffering after at least that many rows; see Streams.
 	StreamAfter int
+}
+
+// Streams reports whether the remaining rows become the result's Tail, once the buffer has the given rows, columns and
+// bytes of text. A small result is buffered whole, so that it depends neither on its context nor on the server's timeouts.
+func (c Command) Streams(rows, columns, bytes int) bool {
+	const bufferBytes, valueBytes = 4 << 20, 48
+	return c.StreamAfter > 0 && rows >= c.StreamAfter && bytes+rows*columns*valueBytes >= bufferBytes
 }
 
 // ErrTooManyRows means that a result exceeds Command.MaxRows. The connection remains usable.
