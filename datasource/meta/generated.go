@@ -41,18 +41,24 @@ func readDependents(ctx context.Context, conn Queryer, t *schema.Table, query st
 		}
 	}
 
-	t.Dependents = map[string][]string{}
+	dependents := map[string][]string{}
 	for _, source := range t.Columns {
+		if t.IsKey(source.Name) {
+			continue
+		}
 		reached := []string{source.Name}
 		for i := 0; i < len(reached); i++ { // A generated column may use another.
 			mention := regexp.MustCompile(`(?i)(^|[^\pL\pN_])` + regexp.QuoteMeta(strings.ToValidUTF8(reached[i], "")) + `($|[^\pL\pN_])`)
 			for _, c := range t.Columns {
 				if c.Generated && !slices.Contains(reached, c.Name) && mention.MatchString(expressions[c.Name]) {
 					reached = append(reached, c.Name)
-					t.Dependents[source.Name] = reached[1:]
+					dependents[source.Name] = reached[1:]
 				}
 			}
 		}
+	}
+	if len(dependents) > 0 {
+		t.Dependents = dependents
 	}
 	return nil
 }

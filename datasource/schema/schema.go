@@ -98,7 +98,7 @@ type Table struct {
 	// It covers only the columns by which AT finds a new row: the key columns, or all columns if the table has no key.
 	// It is nil for a database whose statements always return the changed rows.
 	Defaults map[string]string
-	// Dependents maps the name of a column to the generated columns that are computed from it.
+	// Dependents maps the name of a non-key column to the generated columns that are computed from it.
 	Dependents map[string][]string
 	// Unique lists the unique indexes, including the primary key's index.
 	Unique []UniqueKey

@@ -110,7 +110,7 @@ func (b *bank) filterByLargeValue(t *testing.T, table, columnType, expression st
 	assert.Less(t, after-before, int64(size))
 }
 
-const longRows, longRowBytes = 4000, 2000
+const longRows, longRowBytes = 4000, 4000
 
 // readLongResult reads all rows, and checks that they are not in memory at the first one. It calls halfway between a
 // row's Next and its Scan.
