@@ -105,7 +105,8 @@ func TestMySQLColumnProperties(t *testing.T) {
 		table, err := meta.New(schema.MySQL).Table(t.Context(), db, "", "Orders")
 		require.NoError(t, err)
 		assert.Equal(t, &schema.Table{
-			Name: "Orders",
+			Name:       "Orders",
+			Dependents: map[string][]string{"qty": {"twice", "half"}},
 			Columns: []schema.Column{
 				{Name: "b", JDBCType: 12, DatabaseType: "varchar(10)"},
 				{Name: "a", JDBCType: 12, DatabaseType: "varchar(10)", CaseInsensitive: true},

@@ -193,8 +193,8 @@ func (b *bank) streamNatively(ctx context.Context, t *testing.T, query, write st
 		assert.EqualValues(t, longRows, rows.CommandTag().RowsAffected())
 	}
 
-	const failsLate = "SELECT 1 / (id - 3000) FROM items"
-	assert.ErrorContains(t, pool.QueryRow(ctx, failsLate).Scan(new(int)), "division by zero")
+	const failsLate = "SELECT repeat('x', 4000) || 1 / (id - 3000) FROM items"
+	assert.ErrorContains(t, pool.QueryRow(ctx, failsLate).Scan(new(string)), "division by zero")
 	assert.Contains(t, resultOf(b.db.QueryContext(ctx, failsLate)), "division by zero")
 }
 
