@@ -61,6 +61,7 @@ const (
 	HeadStatement    = "qiao-statement"
 	HeadWholeFor     = "qiao-whole-for"
 	HeadMissesBranch = "qiao-misses-branch"
+	HeadAllBranches  = "qiao-all-branches"
 	HeadReason       = "qiao-reason"
 	HeadReceipt      = "qiao-receipt"
 	HeadRefused      = "qiao-refused"

@@ -112,6 +112,7 @@ var examples = []example{
 	golden(ParseReadChecked, ReadChecked{WholeForMicros: 1500}, "qiao-whole-for=1500"),
 	golden(ParseReadChecked, ReadChecked{QueueFor: []uint64{7, math.MaxUint64}}, "qiao-queue-for=7,18446744073709551615"),
 	golden(ParseReadChecked, ReadChecked{MissesBranch: true}, "qiao-misses-branch=1"),
+	golden(ParseReadChecked, ReadChecked{AllBranches: true}, "qiao-all-branches=1"),
 	golden(ParseInvalid, Invalid{"why", true}, "qiao-invalid=why&qiao-permanent=1"),
 	golden(ParseBegin, Begin{Repeatable: true}, "qiao-repeatable=1"),
 	golden(ParseVerdict, Verdict{Validates: true}, "qiao-repeatable=1"),

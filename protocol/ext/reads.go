@@ -100,6 +100,9 @@ type ReadChecked struct {
 	// A transaction of `branches` has changed one of the rows, or a table of `from`, in a branch that is not listed, and
 	// has committed since the snapshot began. So the snapshot has half of that transaction.
 	MissesBranch bool `head:"qiao-misses-branch"`
+	// The coordinator has ruled out `qiao-misses-branch`. If both keys are absent, the snapshot is older than the commits
+	// that the coordinator remembers.
+	AllBranches bool `head:"qiao-all-branches"`
 	Invalid
 }
 
@@ -112,6 +115,7 @@ func (e ReadChecked) Head() Head {
 	h := putNonEmpty(e.Invalid.Head(),
 		protocol.HeadRemembered, flagText(e.Remembered),
 		protocol.HeadMissesBranch, flagText(e.MissesBranch),
+		protocol.HeadAllBranches, flagText(e.AllBranches),
 		protocol.HeadQueueFor, strings.Join(rows, ","))
 	if e.WholeForMicros <= 0 {
 		return h
@@ -121,7 +125,12 @@ func (e ReadChecked) Head() Head {
 
 // ParseReadChecked decodes h.
 func ParseReadChecked(h Head) ReadChecked {
-	e := ReadChecked{Remembered: h[protocol.HeadRemembered] != "", MissesBranch: h[protocol.HeadMissesBranch] != "", Invalid: ParseInvalid(h)}
+	e := ReadChecked{
+		Remembered:   h[protocol.HeadRemembered] != "",
+		MissesBranch: h[protocol.HeadMissesBranch] != "",
+		AllBranches:  h[protocol.HeadAllBranches] != "",
+		Invalid:      ParseInvalid(h),
+	}
 	if micros, err := strconv.ParseInt(h[protocol.HeadWholeFor], 10, 64); err == nil && micros > 0 {
 		e.WholeForMicros = micros
 	}

@@ -214,7 +214,11 @@ func (c *Coordinator) noteRead(
 		hashes := hashesOfRead(rows, q.Shared)
 		wholeFor := c.splits.wholeFor(hashes, read.From, c.cfg.Clock)
 		checked.WholeForMicros = wholeFor.Microseconds()
-		checked.MissesBranch = c.splits.missesBranch(hashes, c.resourcesOf(m), read, c.cfg.Clock().Add(-age-assumedTransit))
+		if len(read.Branches) > 0 {
+			began := c.cfg.Clock().Add(-age - assumedTransit)
+			checked.MissesBranch = c.splits.missesBranch(hashes, c.resourcesOf(m), read, began)
+			checked.AllBranches = !checked.MissesBranch && c.splits.completeSince(began)
+		}
 		clean = clean && wholeFor-assumedTransit > age
 	}
 

@@ -51,9 +51,6 @@ func (c *splitCommits) noteBranch(transaction int64, b *storage.Branch, now time
 
 // missesBranch computes ext.ReadChecked.MissesBranch.
 func (c *splitCommits) missesBranch(rows []uint64, resources []string, read ext.CheckRead, began time.Time) bool {
-	if len(read.Branches) == 0 {
-		return false
-	}
 	ids := map[uint64]bool{} // Transactions and branches get their ids from one sequence.
 	for _, pair := range read.Branches {
 		ids[pair[0]] = true
@@ -69,6 +66,13 @@ func (c *splitCommits) missesBranch(rows []uint64, resources []string, read ext.
 		_, wasRead := slices.BinarySearch(rows, change.row)
 		return (wasRead || hasHash(read.From, change.table)) && hasHash(resources, change.resource)
 	})
+}
+
+// completeSince reports whether recent has every change that was committed at t or later.
+func (c *splitCommits) completeSince(t time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.horizon.Before(t) && (c.next == len(c.recent) || c.recent[c.next].committedAt.Before(t))
 }
 
 func hasHash(names []string, hash uint64) bool {

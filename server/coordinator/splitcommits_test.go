@@ -36,3 +36,14 @@ func TestACommitFracturesOnlyQueriesThatSpanItsBranches(t *testing.T) {
 		assert.Equal(t, c.fractured, splits.wholeFor([]uint64{rowHash("a", "1")}, strings.Fields(c.tables), clock) < time.Minute, name)
 	}
 }
+
+func TestForgottenCommitsCannotClearASnapshot(t *testing.T) {
+	var splits splitCommits
+	splits.init(time.Unix(10, 0))
+	assert.False(t, splits.completeSince(time.Unix(5, 0)), "the snapshot is older than the coordinator")
+	assert.True(t, splits.completeSince(time.Unix(15, 0)))
+
+	splits.noteBranch(1, &storage.Branch{LockKey: "a:" + strings.Repeat("1,", releasesPerGeneration) + "1"}, time.Unix(20, 0))
+	assert.False(t, splits.completeSince(time.Unix(15, 0)), "the ring has lost a change")
+	assert.True(t, splits.completeSince(time.Unix(25, 0)))
+}

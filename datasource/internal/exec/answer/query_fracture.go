@@ -44,7 +44,11 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 		if q.hasNoUndoRecords(ctx, r) {
 			return true
 		}
-		if q.snapshotMissesBranch(ctx, r) && (q.canUseSpare() || q.hasOutdatedValues(ctx, r)) {
+		state := q.probeSnapshot(ctx, r)
+		if state == snapshotWhole {
+			return true
+		}
+		if state == snapshotMissesBranch && (q.canUseSpare() || q.hasOutdatedValues(ctx, r)) {
 			return false
 		}
 		// The snapshot may still lack a row that another branch has inserted. A failure would break correct programs.
@@ -74,15 +78,25 @@ func (q *Query) hasOutdatedValues(ctx context.Context, r *queryRun) bool {
 	return slices.ContainsFunc(r.Tables, changed)
 }
 
-// snapshotMissesBranch reports whether the snapshot has some branches of a committed transaction, but lacks one that has
-// changed the run's rows or tables. It also returns true if the coordinator does not respond.
-func (q *Query) snapshotMissesBranch(ctx context.Context, r *queryRun) bool {
+// snapshotState says whether a snapshot has only some branches of a committed transaction.
+type snapshotState int
+
+const (
+	snapshotUnknown snapshotState = iota
+	snapshotWhole
+	// snapshotMissesBranch means that the missing branch has changed the run's rows or tables. It is also assumed if the
+	// coordinator does not respond.
+	snapshotMissesBranch
+)
+
+// probeSnapshot has the coordinator compare the undo records in the snapshot with the branches of recent commits.
+func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
 	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
-		return false
+		return snapshotUnknown
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
 	if err != nil || !complete {
-		return false
+		return snapshotUnknown
 	}
 	visible := map[string]bool{} // the transactions whose changes the run shows
 	for _, record := range records {
@@ -98,7 +112,13 @@ func (q *Query) snapshotMissesBranch(ctx context.Context, r *queryRun) bool {
 			probe.request.Branches = append(probe.request.Branches, [2]uint64{uint64(xid.ID(record.XID)), uint64(record.BranchID)})
 		}
 	}
-	return q.ask(ctx, &probe) != nil || probe.checked.MissesBranch
+	switch {
+	case q.ask(ctx, &probe) != nil || probe.checked.MissesBranch:
+		return snapshotMissesBranch
+	case probe.checked.AllBranches && q.canUseSpare():
+		return snapshotWhole
+	}
+	return snapshotUnknown
 }
 
 // afterOverlappingCommit returns the error that makes the query run again, because a writer has committed during the run.
