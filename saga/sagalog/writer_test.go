@@ -388,23 +388,31 @@ func awaitLockWait(t *testing.T, db *sql.DB) {
 }
 
 func TestAWriteSeesTheUndoRequestThatItHasWaitedFor(t *testing.T) {
-	onEachServer(t, func(t *testing.T, db *sql.DB, _ *network) {
-		s := joinAs(t, db, "a")
-		i := instance("saga")
-		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i}))
-		request := &machine.Notice{Kind: machine.UndoRequested, Instance: i.ID, Tag: "undo"}
-		for _, b := range []*machine.Batch{{Guard: i, Begun: []*machine.Row{step("r", i)}, Unless: request}, {Finish: i, Unless: request}} {
-			execute(t, db, "DELETE FROM qiao_saga_owner")
-			requester := lockInstance(t, db)
-			written := make(chan error, 1)
-			go func() { written <- s.Write(t.Context(), b) }()
-			awaitLockWait(t, db)
-			_, err := requester.Exec("INSERT INTO qiao_saga_owner VALUES ('saga#undo', '(undo)')")
-			require.NoError(t, err)
-			require.NoError(t, requester.Commit())
-			assert.ErrorIs(t, <-written, sagalog.ErrUndoRequested)
-		}
-	})
+	// Each case needs its own database, or awaitLockWait would find the previous case's wait in MySQL's cached table.
+	for name, batchOf := range map[string]func(*machine.Instance) *machine.Batch{
+		"step": func(i *machine.Instance) *machine.Batch {
+			return &machine.Batch{Guard: i, Begun: []*machine.Row{step("r", i)}}
+		},
+		"end": func(i *machine.Instance) *machine.Batch { return &machine.Batch{Finish: i} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEachServer(t, func(t *testing.T, db *sql.DB, _ *network) {
+				s := joinAs(t, db, "a")
+				i := instance("saga")
+				require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i}))
+				b := batchOf(i)
+				b.Unless = &machine.Notice{Kind: machine.UndoRequested, Instance: i.ID, Tag: "undo"}
+				requester := lockInstance(t, db)
+				written := make(chan error, 1)
+				go func() { written <- s.Write(t.Context(), b) }()
+				awaitLockWait(t, db)
+				_, err := requester.Exec("INSERT INTO qiao_saga_owner VALUES ('saga#undo', '(undo)')")
+				require.NoError(t, err)
+				require.NoError(t, requester.Commit())
+				assert.ErrorIs(t, <-written, sagalog.ErrUndoRequested)
+			})
+		})
+	}
 }
 
 // A slow write makes the store try to open a spare connection for its heartbeat. The pool has no free connection, and
