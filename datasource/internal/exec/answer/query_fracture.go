@@ -78,7 +78,7 @@ func (q *Query) hasOutdatedValues(ctx context.Context, r *queryRun) bool {
 	return slices.ContainsFunc(r.Tables, changed)
 }
 
-// snapshotState says whether a snapshot has only some branches of a committed transaction.
+// snapshotState is the result of checking a snapshot for a fractured read.
 type snapshotState int
 
 const (
