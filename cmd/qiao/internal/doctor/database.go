@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -64,7 +65,7 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 			d.note("database", "it is read-only, as a replica is", "connect services that use XA or TCC to the primary")
 		}
 	case err != nil:
-		d.problem("database", err.Error(), "the service would fail with the same error when it starts")
+		d.problem("database", errdoc.Strip(err.Error()), "the service would fail with the same error when it starts")
 	case isReadOnly(ctx, db, d.Driver):
 		d.problem("database", "it is read-only, so services can neither write to it nor roll back what they have written",
 			"make it writable (a failover or a full disk can leave it read-only), or connect the services to the primary")
