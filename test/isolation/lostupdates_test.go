@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// refusal says which levels refuse a race.
+// refusal selects the isolation levels that refuse a race.
 type refusal int
 
 const (
@@ -65,6 +65,8 @@ var races = []race{
 	{"only a read", loadVoucher, set("n = 0"), "SELECT 1", ifRepeatable},
 	{"missing row", "SELECT * FROM line WHERE id = #3", addLine, addOwnLine, ifRepeatable},
 	{"count of a range", "SELECT count(*) FROM line WHERE parent = #", clearLines, addOwnLine, ifRepeatable},
+	{"count of a brand", "SELECT count(*) FROM line AS brand WHERE id = #3", addLine, "UPDATE line SET parent = 0 WHERE id = #3", ifRepeatable},
+	{"count within bounds", "SELECT count(*) FROM voucher WHERE id = # AND n BETWEEN 1 AND 200", set("n = 99"), set("n = 110"), ifRepeatable},
 	{"write that misses", set("n = 0") + " AND state = 1", set("state = 1"), addOwnLine, ifRepeatable},
 	{"other source", "SELECT doubled FROM voucher WHERE id = #", "", set("state = 1"), ifRepeatable},
 

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -76,7 +77,7 @@ type Query struct {
 	unmatched int
 	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
 	release func()
-	// lastReserved holds the rows of the latest attempt at such a reservation.
+	// lastReserved holds the rows of the latest reservation request.
 	// justReserved is true for the first run after its grant.
 	lastReserved lockkey.Set
 	justReserved bool
@@ -163,12 +164,16 @@ func (q *Query) countsRange() bool {
 	return sel.Counts && len(sel.Names(sel.Targets[0])) == 0
 }
 
+var (
+	conjunction = regexp.MustCompile(`(?i)\bAND\b`)
+	threshold   = regexp.MustCompile(`(?i)[<>]|\bBETWEEN\b`)
+)
+
 // testsStateOfRow reports whether a count asks if one row is in a certain state, as in WHERE id = 1 AND state = 'open'.
 // A threshold such as n > 0 is no state, because most changes of n leave the answer as it is.
 func (q *Query) testsStateOfRow(sel *strategy.Selection) bool {
-	text := strings.ToUpper(q.step.Statement.Reads.Summary)
-	hasThreshold := strings.ContainsAny(strings.ReplaceAll(text, "<>", ""), "<>")
-	return strings.Contains(text, "AND") && !hasThreshold && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
+	text := strings.ReplaceAll(q.step.Statement.Reads.Summary, "<>", "!=")
+	return conjunction.MatchString(text) && !threshold.MatchString(text) && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
 }
 
 // prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values
