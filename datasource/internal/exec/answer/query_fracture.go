@@ -40,10 +40,6 @@ func (q *Query) fromTables() (tables []string) {
 // acceptsFractured reports whether a run can stand although the coordinator has not ruled out a fracture.
 func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 	if q.ranInSnapshot(r) && !q.state.Restartable() {
-		// Usually the snapshot is older than all of the writer's branches, and the application must not lose it.
-		if q.hasNoUndoRecords(ctx, r) {
-			return true
-		}
 		state := q.probeSnapshot(ctx, r)
 		if state == snapshotWhole {
 			return true
@@ -56,8 +52,8 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 		return true
 	}
 
-	// A reservation cannot hold back inserts, so a query of the newest rows would never succeed. It is enough for such a
-	// query that it has missed no change of the rows that it shows.
+	// A reservation cannot hold back inserts, so a query of the newest rows would never succeed. Accept its
+	// result if the returned rows are current.
 	if q.lastReserved.Empty() || q.lastReserved.Covers(lockkey.Exclusive(r.keys.String())) {
 		return false
 	}
@@ -91,12 +87,12 @@ const (
 
 // probeSnapshot has the coordinator compare the undo records in the snapshot with the branches of recent commits.
 func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
-	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
+	records, complete := q.undoRecordsInSnapshot(ctx)
+	if !complete {
 		return snapshotUnknown
 	}
-	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
-	if err != nil || !complete {
-		return snapshotUnknown
+	if !q.mayCoverRows(records, r) { // Usually the snapshot is older than all of the writer's branches.
+		return snapshotWhole
 	}
 	visible := map[string]bool{} // the transactions whose changes the run shows
 	for _, record := range records {

@@ -121,11 +121,17 @@ func (q *Query) snapshotIsClean(ctx context.Context, r *queryRun) bool {
 
 // hasNoUndoRecords implements the proof of snapshotIsClean.
 func (q *Query) hasNoUndoRecords(ctx context.Context, r *queryRun) bool {
+	records, complete := q.undoRecordsInSnapshot(ctx)
+	return complete && !q.mayCoverRows(records, r)
+}
+
+// undoRecordsInSnapshot returns the undo records of other transactions. complete is false if any could not be read.
+func (q *Query) undoRecordsInSnapshot(ctx context.Context) (records []*undolog.Stored, complete bool) {
 	if q.conn.Path() != "" { // With another role or search path, the session may be unable to read undo_log.
-		return false
+		return nil, false
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
-	return err == nil && complete && !q.mayCoverRows(records, r)
+	return records, complete && err == nil
 }
 
 // mayCoverRows reports whether the undo records may describe a row of r.
