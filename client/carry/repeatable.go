@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// The coordinator never hears of the queries of a Java service, or of a service without the middleware. So in a
+// Java services and services without the middleware do not report their queries to the coordinator. So in a
 // transaction with repeatable reads, each reply must confirm the level.
 
 // confirmsRepeatable reports whether the reply's headers have the note of transaction x.

@@ -16,7 +16,7 @@ type Digest string
 const (
 	// largeBytes is the stored size above which the database returns a Digest.
 	largeBytes = 4096
-	// minDigestedBytes is the least size of such a value in an image, which may have a shorter encoding.
+	// minDigestedBytes is the least size of a large value in an image, which may have a shorter encoding.
 	minDigestedBytes = largeBytes / 4
 )
 

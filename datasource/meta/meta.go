@@ -185,7 +185,7 @@ func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Dura
 	return t, err
 }
 
-// readingSession is implemented by a Queryer that knows whether a read-only definition will do; see tableName.
+// readingSession is an optional interface of a Queryer, which selects read-only definitions; see tableName.
 type readingSession interface {
 	// ReadOnly reports whether the transaction was begun as read-only.
 	ReadOnly() bool

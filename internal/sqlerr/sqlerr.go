@@ -35,7 +35,7 @@ func NoTable(err error) bool {
 	}.matches(err)
 }
 
-// NoFunction reports whether err says that a stored function does not exist, or that MySQL hides it from the user.
+// NoFunction reports whether err is an undefined-function error. On MySQL, that includes a missing EXECUTE privilege.
 func NoFunction(err error) bool {
 	return errorClass{mysql: []uint16{1305, 1370, 1630}, states: []string{"42883", "3F000"}}.matches(err)
 }

@@ -55,8 +55,8 @@ type CheckRead struct {
 	// The query has locked its rows, so its columns may be overwritten regardless of earlier reads. The rows are sent
 	// without values.
 	Locked bool `json:"locked,omitempty"`
-	// The caller knows that the transaction has repeatable reads, and so runs no query unchecked. `qiao-clean-for` then
-	// also ends at the rows' last commit. A read of such a transaction is refused without this member.
+	// The caller applies the repeatable read level, and so runs no query unchecked. `qiao-clean-for` then
+	// also ends at the rows' last commit. At that level, a read without this member is refused.
 	Repeatable bool `json:"repeatable,omitempty"`
 	// Pairs of a transaction id and a branch id: the undo records in the query's snapshot. See `qiao-misses-branch`.
 	Branches [][2]uint64 `json:"branches,omitempty"`
@@ -142,7 +142,7 @@ func ParseReadChecked(h Head) ReadChecked {
 	return e
 }
 
-// Invalid says why a transaction with repeatable reads cannot commit, or why a list cannot be saved. It is sent with a
+// Invalid describes a failed validation of repeatable reads, or the refused replacement of a list. It is sent with a
 // ReadChecked, a StaleWrite, and the Verdict of a Commit.
 type Invalid struct {
 	// A sentence that names the cause, which is usually a row and the query that has read it.

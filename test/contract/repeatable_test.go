@@ -62,7 +62,7 @@ func outdatedReadNeverCommits(r *run) {
 // The accounts are products, and their prices are the balances.
 type bank struct {
 	*run
-	transfers, audits       atomic.Int64 // those that have committed
+	transfers, audits       atomic.Int64 // committed transactions
 	overdrafts, wrongAudits atomic.Int64
 	stuck                   atomic.Int64
 }

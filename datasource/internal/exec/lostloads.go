@@ -18,7 +18,7 @@ import (
 // about a "lost load": a query without that context, whose value the same goroutine then overwrites with the context.
 // A query without the context is not reported by itself, because it may fill a cache of settings.
 
-// noteLoad remembers a query that runs outside of any global transaction, unless its context says that this is intended.
+// noteLoad remembers a query that runs outside of any global transaction, unless its context allows that explicitly.
 func (c *Conn) noteLoad(ctx context.Context, scope Scope, query string) {
 	if scope.XID != "" || !c.source.CommittedReads {
 		return

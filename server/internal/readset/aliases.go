@@ -3,7 +3,7 @@ package readset
 import "github.com/qiao-tx/qiao/protocol/ext"
 
 // One value can have two fingerprints. For example, a query that only filters by a large value reports the fingerprint
-// of a digest that the database has computed. Only a writer knows both, so they are compared when it arrives.
+// of a digest that the database has computed. Only a write carries both, so CheckWrites compares them.
 
 // observeOtherForm records a read if either it or the remembered value is a digest, but not both. It reports whether it
 // did. The full value takes precedence, because the application has never seen the value behind a digest.

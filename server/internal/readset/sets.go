@@ -12,7 +12,7 @@ import (
 // that another transaction has added since the list was loaded. A DELETE without any insert is allowed by default,
 // because a program that clears a list means all of its rows.
 
-// setEdit records the two halves of such a save in one table. A half counts only while its branch has not failed.
+// setEdit records the delete and the insert that replace a list in one table. Each counts only while its branch has not failed.
 type setEdit struct {
 	insertedBy, removedBy *branchUndo
 	// reason describes the removal.

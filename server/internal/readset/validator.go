@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Validator implements repeatable reads. It knows the rows that each such transaction has read, and invalidates the
-// transaction when another one commits a change to one of them. It is not safe for concurrent use.
+// Validator implements repeatable reads. It holds each transaction's read set, and invalidates the
+// transaction when another one commits a change to a row in that set. It is not safe for concurrent use.
 type Validator struct {
 	readers map[int64]*reader
 	watches map[storage.RowKey][]watch

@@ -106,7 +106,7 @@ type writeCheck struct {
 	tx      *transaction
 	undo    *branchUndo
 	refused []*row
-	// hasAliases is false for an older client. Its digests count as unchanged if nobody else has written the row.
+	// hasAliases is false for an older client. Its digests count as unchanged if no other transaction has written the row.
 	hasAliases bool
 }
 

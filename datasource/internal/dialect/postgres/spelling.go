@@ -91,7 +91,7 @@ func needsText(c schema.Column, given any) bool {
 var integerBits = map[string]int{"int2": 16, "int4": 32, "int8": 64}
 
 // overflows reports whether c is an integer column, and value is a number outside of its range. PostgreSQL compares
-// the column with such a number, but refuses to convert the number.
+// the column with an out-of-range number, but refuses to cast it.
 func overflows(c schema.Column, value any) bool {
 	bits := integerBits[c.DatabaseType]
 	if bits == 0 {

@@ -36,7 +36,7 @@ var maybeNumber = regexp.MustCompile(`^[[:space:]]*[+-]?[\d.]+([eE][+-]?\d+)?[[:
 // enough, because a numeric affinity converts a value only if the result equals the original.
 func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statement {
 	if large, ok := given.(uint64); ok && large > math.MaxInt64 {
-		given = float64(large) // SQLite reads such a literal as a REAL.
+		given = float64(large) // SQLite reads an integer literal above MaxInt64 as a REAL.
 	}
 	var stored string
 	switch affinityOf(c) {

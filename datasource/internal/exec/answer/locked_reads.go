@@ -73,7 +73,7 @@ func (a *Checker) lockMissing(ctx context.Context, s *strategy.Step, call strate
 func (a *Checker) record(ctx context.Context, s *strategy.Step, tracked bool, r *queryRun) error {
 	s.Journal.NoteRereads(r.rereads)
 	if tracked {
-		if len(r.request.Tables) == 0 && !a.repeatable() { // With repeatable reads, the response says if earlier ones still hold.
+		if len(r.request.Tables) == 0 && !a.repeatable() { // With repeatable reads, the response also validates earlier reads.
 			return nil
 		}
 		source := a.conn.Source
