@@ -83,6 +83,8 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 	switch {
 	case check.Invalid.Reason != "" && outcome != nil:
 		return fmt.Errorf("%w: %w%s", outcome, check.Invalid.Err(), t.keySuffix())
+	case refusedForMismatch && t.repeatable && !check.Validates: // An older leader cannot parse the receipt.
+		return fmt.Errorf("%w: %w%s", outcome, errCoordinatorCannotValidate, t.keySuffix())
 	case refusedForMismatch:
 		report.Kind = check.Kind.WhenRefused()
 		hazard.Log(ctx, report)

@@ -27,7 +27,7 @@ type checkingCoordinator struct {
 }
 
 func (c *checkingCoordinator) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
-	txlabel.CheckOf(ctx).Compared = true
+	txlabel.CheckOf(ctx).Verdict = ext.Verdict{Compared: true, Validates: true}
 	return c.recorder.Begin(ctx, name, timeout)
 }
 
@@ -139,4 +139,13 @@ func TestAnUndeclaredWriteIsRefusedOnlyIfChecked(t *testing.T) {
 			tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { f() }})
 		}))
 	})
+}
+
+// A leader of 0.6.0 cannot parse the receipt of a transaction with repeatable reads, and reports a mismatch.
+func TestARepeatableCommitOnAnOlderLeaderNamesTheCause(t *testing.T) {
+	m := tm.NewManager(&checkingCoordinator{recorder: newRecorder(), mismatches: 1}, tm.Config{})
+	err := m.Run(t.Context(), tm.Options{RepeatableRead: true}, func(context.Context) error { return nil })
+	assert.ErrorIs(t, err, tm.ErrCannotValidate)
+	assert.ErrorIs(t, err, tm.ErrRolledBack)
+	assert.NotErrorIs(t, err, tm.ErrMismatch)
 }

@@ -36,6 +36,7 @@ const (
 	PrimaryKeyChanged Entry = "docs/errors.md#datasourceerrprimarykeychanged"
 	ContextMismatch   Entry = "docs/errors.md#datasourceerrmismatch"
 	NoUndoTable       Entry = "docs/errors.md#datasourceerrnoundotable"
+	RowsMoved         Entry = "docs/errors.md#datasourceerrrowsmoved"
 	NotActive         Entry = "docs/errors.md#rmerrnotactive"
 
 	NothingTookPart Entry = "docs/errors.md#nothing-took-part"

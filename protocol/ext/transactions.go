@@ -222,7 +222,7 @@ type Verdict struct {
 	Kind HazardKind `head:"qiao-hazard"`
 	// The name of the initiator's call that led to the orphan, taken from `qiao-calls`.
 	Call string `head:"qiao-call"`
-	// In the response to a Begin: the node will validate the transaction's reads.
+	// The node validates the transaction's reads, as the request has asked.
 	Validates bool `head:"qiao-repeatable"`
 	Invalid
 }

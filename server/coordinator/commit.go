@@ -52,7 +52,9 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	neverCommitted := r.Status == protocol.StatusFinished && c.orderedStore != nil
 	head := outcomeHead(q.qiao || q.hasReceipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
 	if q.hasReceipt {
-		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call, Invalid: q.invalid}.Head())
+		maps.Copy(head, ext.Verdict{
+			Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call, Validates: q.repeatable, Invalid: q.invalid,
+		}.Head())
 	}
 	// CommitAnswer translates the status, so that a Java client never takes a
 	// rollback for a success. The head map has the real status.

@@ -205,6 +205,10 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 	}))
 
 	assert.NoError(t, b.repeatably(t, 0, callCurrent))
+	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
+		run(t.Context(), t, b.db, "SELECT name FROM owner") // It may fill a cache of settings.
+		return inAutocommit("UPDATE account SET n = n + 1 WHERE id = 3")(ctx, b.db)
+	}))
 	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error { return callPlain(datasource.AllowDirty(ctx)) }))
 	assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
 		defer b.commit(t, updateAccount)
@@ -217,6 +221,10 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 		"a query by an older SDK":    func(ctx context.Context) error { return callOlder(datasource.AllowDirty(ctx)) },
 		"no preset":                  func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.usual) },
 		"an answer of 404":           serve(http.NotFoundHandler()),
+		"a load without the context": func(ctx context.Context) error {
+			require.NoError(t, query(t.Context()))
+			return inAutocommit("UPDATE account SET n = n - 1 WHERE id = 3")(ctx, b.db)
+		},
 		"no reply": func(ctx context.Context) error {
 			carry.Pairs(ctx)
 			return nil
@@ -263,4 +271,15 @@ func TestRepeatableReadAcceptsItsOwnDebitInASnapshot(t *testing.T) {
 	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
 	debitAndRead := inTx(sql.LevelRepeatableRead, "UPDATE account SET n = n - 1 WHERE id = 3", loadAccount)
 	assert.NoError(t, b.repeatably(t, 3, func(ctx context.Context) error { return debitAndRead(ctx, b.db) }))
+}
+
+func TestRepeatableReadRetriesAnUpdateThatMeetsANewRow(t *testing.T) {
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b.usePreset2(t)
+	// Row 3 begins to match after the first call, as if another session had inserted it just before the UPDATE.
+	run(t.Context(), t, b.usual, "CREATE SEQUENCE calls")
+	run(t.Context(), t, b.usual, "CREATE FUNCTION late(id INT) RETURNS BOOL LANGUAGE sql AS $$ SELECT id <> 3 OR nextval('calls') > 1 $$")
+	update := inLocalTx("INSERT INTO owner VALUES (3, 'cho');UPDATE account SET n = 0 WHERE late(id)")
+	assert.NoError(t, b.repeatably(t, 1, func(ctx context.Context) error { return update(datasource.AllowDirty(ctx), b.db) }))
+	assert.Equal(t, "0", resultOf(b.usual.Query("SELECT n FROM account WHERE id = 1")))
 }

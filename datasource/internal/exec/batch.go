@@ -25,7 +25,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 			return nil, err
 		}
 	}
-	defer func() { err = c.decorateError(ctx, "", c.markDeadlock(err)) }()
+	defer func() { err = c.decorateError(ctx, "", c.markDeadlock(markRowsMoved(scope, err))) }()
 	// If the batch writes, op makes the global commit wait until it has finished.
 	op, err := c.admit(scope, batch)
 	if err != nil {

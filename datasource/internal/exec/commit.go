@@ -74,6 +74,9 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 func (t *Tx) commitBranch(ctx context.Context) error {
 	c := t.conn
 	xid := t.state.Scope().XID
+	if err := t.refuseLostLoads(); err != nil {
+		return t.abort(err)
+	}
 	id, err := t.locks.Register(ctx)
 	if err != nil {
 		return t.abort(fmt.Errorf("register the branch of %s: %w", xid, err))

@@ -29,6 +29,7 @@ var errorDocEntries = errdoc.Table{
 	{Sentinel: meta.ErrNoPrimaryKey, Entry: errdoc.NoPrimaryKey},
 	{Sentinel: plan.ErrPrimaryKeyChanged, Entry: errdoc.PrimaryKeyChanged},
 	{Sentinel: sqlparse.ErrUnsupported, Entry: errdoc.Unsupported},
+	{Sentinel: ErrRowsMoved, Entry: errdoc.RowsMoved},
 	{Sentinel: wrap.ErrMismatch, Entry: errdoc.ContextMismatch},
 }
 

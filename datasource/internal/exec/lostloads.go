@@ -2,10 +2,13 @@ package exec
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/rollback"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
@@ -33,31 +36,61 @@ func (c *Conn) noteLoad(ctx context.Context, scope Scope, query string) {
 	txstack.NoteLoad(c.source.ResourceID, query)
 }
 
+const lostLoadRemedy = "pass the transaction's context to the query (in GORM, with WithContext); " +
+	"if no write depends on it, pass a context of datasource.AllowDirty"
+
+// loadsWithoutContext yields the queries that noteLoad has remembered for this goroutine and database, with their times.
+func (c *Conn) loadsWithoutContext(yield func(*sqlparse.Reads, time.Time) bool) {
+	for _, load := range txstack.Loads() {
+		if load.ResourceID != c.source.ResourceID {
+			continue
+		}
+		if st, err := c.parseCached(load.SQL); err == nil && st.Reads != nil && !yield(st.Reads, load.At) {
+			return
+		}
+	}
+}
+
+// refuseLostLoads fails a branch with repeatable reads if it changes a table that was queried without the context. At
+// that level, relative changes and inserts may depend on a query too.
+func (t *Tx) refuseLostLoads() error {
+	if !t.state.Scope().Repeatable() {
+		return nil
+	}
+	isChanged := func(from *sqlparse.Statement) bool {
+		return slices.ContainsFunc(t.journal.Changes(), func(c rollback.Change) bool { return namesTable(from, c.Table) })
+	}
+	for reads := range t.conn.loadsWithoutContext {
+		if slices.ContainsFunc(reads.Selects, func(sel sqlparse.Select) bool { return slices.ContainsFunc(sel.Tables, isChanged) }) {
+			return fmt.Errorf("%w: the query [%s] ran without the context; %s",
+				protocol.ErrCannotValidate, protocol.Truncate(reads.Summary, maxLoggedQuery), lostLoadRemedy)
+		}
+	}
+	return nil
+}
+
+func namesTable(from *sqlparse.Statement, table *schema.Table) bool {
+	otherSchema := from.Schema != "" && table.Schema != "" && from.Schema != table.Schema
+	return !otherSchema && strings.EqualFold(from.Table, table.Name)
+}
+
 // reportLostLoads reports the lost loads of a branch to the log and to txtest. Call it before the branch's rows are
 // noted as held.
 func (t *Tx) reportLostLoads(ctx context.Context) {
 	s := t.conn.source
-	for _, load := range txstack.Loads() {
-		if load.ResourceID != s.ResourceID {
-			continue
-		}
-		st, err := t.conn.parseCached(load.SQL)
-		if err != nil || st.Reads == nil {
-			continue
-		}
-		column := t.overwrittenColumn(st.Reads, load.At)
+	for reads, at := range t.conn.loadsWithoutContext {
+		column := t.overwrittenColumn(reads, at)
 		if column == "" {
 			continue
 		}
-		statement := protocol.Truncate(st.Reads.Summary, maxLoggedQuery)
+		statement := protocol.Truncate(reads.Summary, maxLoggedQuery)
 		callfault.LostLoad(t.state.Scope().XID, statement)
 		if alreadyWarned := s.warnedLoads.update(statement, true /* member */); alreadyWarned {
 			continue
 		}
 		s.Warnings.WarnContext(ctx, "a global transaction overwrites a column that it has loaded without its context, so it can lose an update",
 			"column", column, "statement", statement, "resource", protocol.HideCredentials(s.ResourceID),
-			"remedy", "pass the transaction's context to the query (in GORM, with WithContext); "+
-				"if no write depends on it, pass a context of datasource.AllowDirty")
+			"remedy", lostLoadRemedy)
 	}
 }
 
@@ -72,8 +105,7 @@ func (t *Tx) overwrittenColumn(reads *sqlparse.Reads, loadedAt time.Time) string
 	}
 	for o := range t.journal.OverwritesAfter(loadedAt) {
 		returns := func(from *sqlparse.Statement) bool {
-			otherSchema := from.Schema != "" && o.Table.Schema != "" && from.Schema != o.Table.Schema
-			return !otherSchema && strings.EqualFold(from.Table, o.Table.Name) && reads.Returns(from.Qualifier(), o.Column)
+			return namesTable(from, o.Table) && reads.Returns(from.Qualifier(), o.Column)
 		}
 		if slices.ContainsFunc(tables, returns) && !t.locks.Guards(o.Table, o.Row) {
 			return o.Table.Name + "." + o.Column

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/rm"
 )
 
 var errReadsNotChecked = fmt.Errorf("%w: the data source does not check its reads; open it with OpenDB or under preset 2, "+
@@ -33,4 +34,12 @@ func cannotValidate(r Request, obstacle error) error {
 	}
 	return fmt.Errorf("%w: the query [%s]: %s; if nothing depends on its result, give it a context of datasource.AllowDirty",
 		protocol.ErrCannotValidate, protocol.Truncate(r.Parsed.Reads.Summary, maxLoggedQuery), reason)
+}
+
+// markRowsMoved makes ErrRowsMoved retryable in a transaction with repeatable reads, like its other conflicts with writers.
+func markRowsMoved(scope Scope, err error) error {
+	if !scope.Repeatable() || !errors.Is(err, ErrRowsMoved) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", rm.ErrLockConflict, err)
 }
