@@ -104,7 +104,9 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 
 // Execute runs a request in a protected scope. The request's text may contain several statements.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
-	defer func() { err = c.decorateError(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(markRowsMoved(scope, err)))) }()
+	defer func() {
+		err = c.decorateError(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(markRowsMoved(scope, err))))
+	}()
 	script, err := c.splitScript(ctx, scope, r)
 	if err != nil {
 		return result, err
