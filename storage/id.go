@@ -1,6 +1,9 @@
 package storage
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // SequenceBits is the number of low bits in a transaction or branch id that hold the sequence number. The bits above
 // them hold the worker id of the node that generated the id. This is Seata's layout
@@ -14,17 +17,16 @@ const sequenceMask = 1<<SequenceBits - 1
 // range of one worker.
 func LastOfWorker(id int64) int64 { return id | sequenceMask }
 
-// LaterID returns the id with the higher sequence number, regardless of the worker ids. If the sequence numbers are
-// equal, it returns the higher id.
+// CompareIDs orders ids by their sequence numbers, and by their worker ids only if those are equal.
+func CompareIDs(a, b int64) int {
+	return cmp.Or(cmp.Compare(a&sequenceMask, b&sequenceMask), cmp.Compare(a, b))
+}
+
+// LaterID returns the id that CompareIDs puts last.
 //
 // A node that starts above the latest sequence number of all nodes cannot reuse any of its own earlier ids.
 func LaterID(a, b int64) int64 {
-	seqA := a & sequenceMask
-	seqB := b & sequenceMask
-	if seqA == seqB {
-		return max(a, b)
-	}
-	if seqA > seqB {
+	if CompareIDs(a, b) > 0 {
 		return a
 	}
 	return b

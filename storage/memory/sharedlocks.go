@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/qiao-tx/qiao/storage"
@@ -24,12 +23,12 @@ func (s sharer) lock() storage.Lock {
 	return l
 }
 
-// sharers lists the holders of a shared lock on one row. It is sorted by branch id, so that the order is the same after
-// a snapshot is restored.
+// sharers lists the holders of a shared lock on one row. It is sorted by the branches' sequence numbers, so the earliest
+// holder comes first, whichever leader has registered it. Queries rely on this to ignore later holders.
 type sharers []sharer
 
 func (all sharers) find(branch int64) (int, bool) {
-	return slices.BinarySearchFunc(all, branch, func(s sharer, id int64) int { return cmp.Compare(s.branch, id) })
+	return slices.BinarySearchFunc(all, branch, func(s sharer, id int64) int { return storage.CompareIDs(s.branch, id) })
 }
 
 // otherHolder returns the lock of the first holder that does not belong to t, or false if there is none. The lock's Group

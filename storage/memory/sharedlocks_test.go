@@ -92,3 +92,20 @@ func TestSharedLocksFollowTheBranches(t *testing.T) {
 		}
 	})
 }
+
+// A query ignores a shared lock whose reported holder began after the query. A new leader may have a lower worker id.
+func TestAConflictNamesTheEarliestSharerOfAnyLeader(t *testing.T) {
+	const earlier, later = 2<<storage.SequenceBits | 10, 1<<storage.SequenceBits | 20
+	s := New()
+	var row storage.RowKey
+	for _, id := range []int64{earlier, later} {
+		require.NoError(t, s.Apply(t.Context(), begin(id, 0, 0)))
+		b := register(id, 1, id+1, "t:1")
+		b.Add[0].Shared = len("t:1")
+		require.NoError(t, s.Apply(t.Context(), b))
+		row = storage.NewRowKey(b.Add[0].ResourceID, "t", "1")
+	}
+	var held *storage.LockHeld
+	require.ErrorAs(t, s.CheckLocks(t.Context(), "", []storage.RowKey{row}), &held)
+	require.Equal(t, testXID(earlier), held.Holder.XID)
+}
