@@ -120,8 +120,8 @@
   reason: It has no queue. A local transaction that waited for long would hold database locks that a rollback needs.
   where: [{callee: [Go], coordinator: [Seata], style: [local, read-only]}]
   fails: [write-after-rollback]
-  sometimes: [write-after-commit, guarded-*, lock*, dirty-read-*, half-a-transfer, stale-*, relative-update, save-*, compare-and-set, busy-row]
-  failure: ^refused.*global lock conflict
+  sometimes: [write-after-commit, guarded-*, lock*, dirty-read-*, half-a-transfer, stale-*, relative-update, save-*, compare-and-set, busy-row, hermitage-*]
+  failure: (?s)^refused.*global lock conflict
 
 - case: SQL, Redis or Seata's server, and calls to Java, which are refused with `ErrCannotValidate`
   reason: These coordinators do not remember reads, and Java does not report them.
