@@ -1,6 +1,7 @@
 package schedules
 
 import (
+	"database/sql"
 	"flag"
 	"os"
 	"strings"
@@ -22,7 +23,7 @@ type anomaly struct {
 }
 
 // anomalies lists all known anomalies. A schedule fails if it differs from plain transactions for any other reason.
-var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, endedWait, lastAttempt, unprovenWait}
+var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, endedWait, lastAttempt, unprovenWait, lateInsert}
 
 var plainRead = &anomaly{
 	text: "Without a preset or `LockReads`, a plain `SELECT` or a subquery sees undecided values.",
@@ -132,6 +133,18 @@ var unprovenWait = &anomaly{
 	},
 }
 
+var lateInsert = &anomaly{
+	text: "On PostgreSQL under `REPEATABLE READ`, a query that locks its rows can show a transaction's update, " +
+		"and lack a row that the same transaction has inserted after the snapshot began. " +
+		"A preset prevents that for a plain query that is the first statement of its local transaction.",
+	witness: func(s *server) *scenario {
+		if s != postgreSQL {
+			return nil
+		}
+		return fracturedReads(1)[1].at(s, later, otherDefault)
+	},
+}
+
 // witnesses returns the witness scenario of each anomaly on a server.
 func witnesses(s *server) (all []*scenario) {
 	for _, a := range anomalies {
@@ -147,8 +160,11 @@ func witnesses(s *server) (all []*scenario) {
 func explainingAnomaly(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
 	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
+	locksReads := sc.settings.preset < 2 || sc.settings.sharedStore
 	switch {
-	case sc.strict, sc.noLostUpdate, sc.settings.preset == 2 && !sc.settings.sharedStore:
+	case sc.insertsLater && isLater && locksReads && s == postgreSQL && sc.level == sql.LevelRepeatableRead:
+		return lateInsert
+	case sc.strict, sc.noLostUpdate, !locksReads:
 		return nil
 	case sc.witnessOf != nil:
 		admitted = []*anomaly{sc.witnessOf}

@@ -45,6 +45,9 @@ func (c *coordinator) request(what, xid, lockKey string, wait time.Duration, ask
 	if a == nil || wait > 0 && !a.isCaller() { // the actor's statement is blocked in the database, where the scheduler sees it
 		return ask(wait)
 	}
+	if what != "registration" && a.isCaller() {
+		a.refusedKey = ""
+	}
 	a.stop(pause{state: requesting, request: what, concurrent: !a.isCaller()})
 	for repeated := false; ; repeated = true {
 		err := ask(0)
@@ -60,12 +63,21 @@ func (c *coordinator) request(what, xid, lockKey string, wait time.Duration, ask
 }
 
 func (c *coordinator) RegisterBranch(ctx context.Context, r rm.Registration) (id int64, err error) {
+	a := c.actorOf(r.XID, r.LockKey)
+	// A query polls for its locks by repeating a registration that does not wait. Show the scheduler a wait instead.
+	mayPoll := a != nil && r.Wait == 0 && ext.LocksOnly(r.ApplicationData)
+	if mayPoll && a.refusedKey == r.LockKey {
+		r.Wait = patience
+	}
 	err = c.request("registration", r.XID, r.LockKey, r.Wait, func(wait time.Duration) (err error) {
 		r.Wait = wait
 		id, err = c.Coordinator.RegisterBranch(ctx, r)
 		return err
 	})
-	if a := c.actorOf(r.XID, r.LockKey); a != nil && err == nil {
+	if mayPoll && errors.Is(err, rm.ErrLockConflict) {
+		a.refusedKey = r.LockKey
+	}
+	if a != nil && err == nil {
 		a.holdsRows.Store(true)
 	}
 	return id, err

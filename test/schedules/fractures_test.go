@@ -29,11 +29,11 @@ func fracturedReads(preset int) (all []scenario) {
 	sum := audit("sum of two rows", "SELECT sum(n) FROM product WHERE id IN (:id, :otherid)")
 	for _, sc := range []scenario{
 		{setup: twoRows, programs: []program{inTwoBranches("transfer", debit, "UPDATE product SET n = n + 1 WHERE id = :otherid"), sum}},
-		{setup: oneRow, programs: []program{
+		{setup: oneRow, insertsLater: true, programs: []program{
 			inTwoBranches("transfer to a new row", debit, "INSERT INTO product VALUES (:otherid, NULL, 7, 1)"),
 			audit("sum of a shelf", "SELECT sum(n) FROM product WHERE shelf = 7"),
 		}},
-		{setup: oneRow, programs: []program{
+		{setup: oneRow, insertsLater: true, programs: []program{
 			inTwoBranches("transfer to another table", debit, "INSERT INTO cart VALUES (:id, 1)"),
 			audit("outer join", "SELECT product.n + COALESCE(cart.n, 0) FROM product LEFT JOIN cart ON cart.id = product.id WHERE product.id = :id"),
 		}},
@@ -50,6 +50,10 @@ func fracturedReads(preset int) (all []scenario) {
 func fractures(s *server) (all []*scenario) {
 	for _, sc := range slices.Concat(fracturedReads(1), fracturedReads(2)) {
 		all = append(all, inEachShape(s, sc)...)
+	}
+	for _, sc := range fracturedReads(2) { // The fallback locks the rows of a counter after the query has run.
+		sc.settings.sharedStore, sc.settings.counters = true, true
+		all = append(all, sc.at(s, autocommit, defaultLevel), sc.at(s, first, defaultLevel), sc.at(s, first, otherDefault))
 	}
 	return all
 }

@@ -76,6 +76,13 @@ func handWritten(s *server) (all []*scenario) {
 
 	for _, sc := range fracturedReads(2) {
 		add(sc, defaultLevel, autocommit)
+		if sc.insertsLater && s == postgreSQL {
+			add(sc, otherDefault, later)
+			sc.settings.sharedStore = true
+			add(sc, otherDefault, first)
+			sc.settings.counters = true
+			add(sc, defaultLevel, autocommit)
+		}
 	}
 
 	// The holder commits, but not the value that the other transaction has seen.

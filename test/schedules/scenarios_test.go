@@ -25,6 +25,8 @@ type scenario struct {
 	// noLostUpdate means that the outcome must match a serial order, even though plain transactions could lose an
 	// update.
 	noLostUpdate bool
+	// insertsLater means that a writer's second branch inserts a row that the other transaction's query should find.
+	insertsLater bool
 	// witnessOf is the anomaly that the scenario must show, or nil.
 	witnessOf *anomaly
 	// mirrored means that another scenario has the programs in the opposite order, so here the first program can always

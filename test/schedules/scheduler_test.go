@@ -78,6 +78,8 @@ type actor struct {
 	result    result
 	// holdsRows means that the transaction has registered a branch with rows that other transactions may want.
 	holdsRows atomic.Bool
+	// refusedKey is the lock key of a query's refused registration, until the actor sends another kind of request.
+	refusedKey string
 	// toldOfRollback means that the last reply to the current statement reported a deadlock, or a holder that is
 	// rolling back.
 	toldOfRollback bool

@@ -138,6 +138,8 @@ type presetRead struct {
 	wantsValues bool
 	// restarted is true if the previous attempt did nothing but restart the transaction.
 	restarted bool
+	// renewedSnapshot is true once the transaction has restarted because of needsNewSnapshot.
+	renewedSnapshot bool
 	// obstacle is the reason why the statement runs unprotected, or nil.
 	obstacle error
 	// valuesObstacle is the obstacle that has cleared wantsValues, or nil.
@@ -295,6 +297,10 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 		if err != nil {
 			return result, err
 		}
+		if !p.renewedSnapshot && s.needsNewSnapshot(call) {
+			p.renewedSnapshot, p.restarted = true, true
+			return result, retry.RanEarly
+		}
 		return result, t.answers.RememberValues(ctx, s.step, call)
 	})
 	if errors.Is(err, strategy.ErrReadsCounters) {
@@ -310,6 +316,13 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 		return nil, t.answers.SupersedeReads(ctx, s.step, call)
 	}
 	return nil, nil
+}
+
+// needsNewSnapshot reports whether a locked query on PostgreSQL should restart its transaction. The previous holder of
+// its rows may have inserted more rows after the snapshot began, and the result would show only half of that transaction.
+func (s *statement) needsNewSnapshot(call strategy.Call) bool {
+	canRenew := call.MayRunTwice && s.tx.state.Restartable() && s.tx.conn.session.KnowsOfSnapshot()
+	return canRenew && s.step.RanBeforeLocks && strategy.MayGainRows(s.step.Selections)
 }
 
 // runProtectedRead runs read, a protected read, and stores its result. An error that the protection itself may have

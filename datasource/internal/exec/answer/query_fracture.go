@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
@@ -44,7 +46,7 @@ func (q *Query) acceptsFractured(ctx context.Context, r *queryRun) bool {
 		if state == snapshotWhole {
 			return true
 		}
-		if state == snapshotMissesBranch && (q.canUseSpare() || q.hasOutdatedValues(ctx, r)) {
+		if state == snapshotFractured {
 			return false
 		}
 		// The snapshot may still lack a row that another branch has inserted. A failure would break correct programs.
@@ -80,9 +82,9 @@ type snapshotState int
 const (
 	snapshotUnknown snapshotState = iota
 	snapshotWhole
-	// snapshotMissesBranch means that the missing branch has changed the run's rows or tables. It is also assumed if the
-	// coordinator does not respond.
-	snapshotMissesBranch
+	// snapshotFractured means that the snapshot misses a branch that has changed the query's rows. If the query can move to
+	// a spare connection, a change of its tables is enough.
+	snapshotFractured
 )
 
 // probeSnapshot has the coordinator compare the undo records in the snapshot with the branches of recent commits.
@@ -108,13 +110,47 @@ func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
 			probe.request.Branches = append(probe.request.Branches, [2]uint64{uint64(xid.ID(record.XID)), uint64(record.BranchID)})
 		}
 	}
+	// A coordinator that does not respond cannot rule a missing branch out.
+	missesBranch := func() bool { return q.ask(ctx, &probe) != nil || probe.checked.MissesBranch }
 	switch {
-	case q.ask(ctx, &probe) != nil || probe.checked.MissesBranch:
-		return snapshotMissesBranch
-	case probe.checked.AllBranches && q.canUseSpare():
+	case missesBranch() && (q.canUseSpare() || q.hasOutdatedValues(ctx, r)):
+		return snapshotFractured
+	case q.canUseSpare() && probe.checked.AllBranches:
 		return snapshotWhole
+	case q.canUseSpare():
+		return snapshotUnknown
+	}
+	probe.keys, probe.cursor = q.rowsGainedSinceSnapshot(ctx, r), 0
+	if !probe.keys.Empty() && missesBranch() {
+		return snapshotFractured
 	}
 	return snapshotUnknown
+}
+
+// rowsGainedSinceSnapshot returns the rows that the query would find now, and that the run has not found. It returns none
+// if it cannot read them.
+func (q *Query) rowsGainedSinceSnapshot(ctx context.Context, r *queryRun) lockkey.Set {
+	if r.Partial { // The run has not collected the keys of all its rows.
+		return lockkey.Set{}
+	}
+	outside := reader{q.tx, q.step, outsideSnapshot}
+	read := func(query dialect.Statement) ([][]any, error) { return outside.query(ctx, query) }
+	current, seen := q.conn.Source.EmptyLocks, q.conn.Source.EmptyLocks
+	for _, sel := range q.selections {
+		if sel.Find(ctx, read) != nil {
+			return lockkey.Set{}
+		}
+		for i, rows := range sel.Rows {
+			if current.Add(sel.Targets[i].Table, rows) != nil {
+				return lockkey.Set{}
+			}
+		}
+	}
+	for _, t := range r.Tables {
+		_ = seen.Add(t.Table, image.Image{Rows: t.Rows}) // observe has added the same rows.
+	}
+	found := lockkey.Exclusive(seen.String()).Members()
+	return lockkey.Exclusive(current.String()).Filter(func(row lockkey.Row) bool { return !found[row] })
 }
 
 // afterOverlappingCommit returns the error that makes the query run again, because a writer has committed during the run.

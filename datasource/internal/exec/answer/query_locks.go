@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -38,6 +39,7 @@ var errLocksDoNotFit = errors.New("the coordinator's store cannot keep the locks
 func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 	// If an earlier attempt has made the rows free, this run has seen only committed values.
 	freeBeforeRun := q.freeSince.Before(r.began) && q.free.Covers(r.keys)
+	firstRun := q.freeSince.IsZero()
 	if !freeBeforeRun {
 		if err := q.lockOrAwait(ctx, r); err != nil {
 			return err
@@ -47,9 +49,13 @@ func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 	}
 
 	exposed := q.step.ReadGap
+	canSeeNewerRows := !q.ranInSnapshot(r) || q.state.Restartable()
 	switch {
+	case firstRun && canSeeNewerRows && strategy.MayGainRows(q.selections):
+		// The previous holder of the rows may have inserted others since the run, which isCurrent would not notice.
+		return q.runAgain(nil)
 	case freeBeforeRun || q.isCurrent(ctx, r):
-	case !q.ranInSnapshot(r) || q.state.Restartable():
+	case canSeeNewerRows:
 		return q.runAgain(nil)
 	case q.conn.Caps.ScanLocks && !q.ReadOnly && !q.countsRange() && q.step.Locks.MayAcquire():
 		// Read current rows, as a locking read would, so that they can be saved.

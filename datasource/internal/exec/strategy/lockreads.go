@@ -67,6 +67,13 @@ type Selection struct {
 	Rows []image.Image
 }
 
+// MayGainRows reports whether an insert could change the result of a query, although the query does not name the new row
+// by key. No lock holds such an insert back.
+func MayGainRows(selections []*Selection) bool {
+	sel := selections[0]
+	return len(selections) > 1 || len(sel.Targets) > 1 || len(sel.Names(sel.Targets[0])) == 0
+}
+
 // LookAhead is a callback that runs before a statement queues for its rows. It calls look, which counts the rows that
 // the statement would find. If the statement names rows by key that look did not find, LookAhead waits for the global
 // transactions that hold these rows, and calls look again. Package answer implements it.
@@ -142,6 +149,7 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *readLocks, clause str
 				return result, err
 			}
 		}
+		s.RanBeforeLocks = s.RanBeforeLocks || !s.Locks.NotHeld(locks.keys()).Empty()
 		if err := s.acquire(ctx, locks, clause != ""); err != nil {
 			return result, err
 		}

@@ -85,6 +85,8 @@ type Step struct {
 	// foundPerTarget holds the number of rows that the statement found in each target. It is set only if the recorded changes do
 	// not give these numbers.
 	foundPerTarget []int
+	// RanBeforeLocks is true if a locking read has acquired some of its global locks only after it had run.
+	RanBeforeLocks bool
 	// lockedByRead holds the lock keys of the rows of a locking read.
 	lockedByRead lockkey.Set
 	// sharedTables lists the tables whose rows the statement's queries lock in shared mode.
