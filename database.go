@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 	"weak"
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/errdoc"
+	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // DBConfig holds the settings of [App.OpenDBWith]. It needs Driver and DSN. These are the fields that most programs
@@ -65,13 +68,13 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	if cfg.Log == nil {
 		cfg.Log = a.log
 	}
-	db, err := datasource.Open(ctx, a.client.RM(), cfg)
+	db, err := a.openDataSource(ctx, cfg)
 	if errors.Is(err, datasource.ErrNoUndoTable) {
 		if createErr := a.createUndoTable(ctx, cfg); createErr != nil {
 			return nil, errdoc.NoUndoTable.Wrap(fmt.Errorf("%w; OpenDB could not create it: %w", err, createErr))
 		}
 		a.log.InfoContext(ctx, "created Qiao's undo table", "driver", cfg.Driver)
-		db, err = datasource.Open(ctx, a.client.RM(), cfg)
+		db, err = a.openDataSource(ctx, cfg)
 	}
 	if err != nil {
 		return nil, err
@@ -85,6 +88,19 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	a.databases = slices.DeleteFunc(a.databases, func(d database) bool { return d.pool.Value() == nil })
 	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode})
 	return db, nil
+}
+
+// openDataSource repeats an Open that SQLite refuses at once. If two processes switch a new file to WAL mode together, one
+// of them fails without waiting for its busy timeout.
+func (a *App) openDataSource(ctx context.Context, cfg DBConfig) (db *sql.DB, err error) {
+	const sqliteBusy = 5
+	began := time.Now()
+	lost := func(err error) bool { return sqlerr.SQLiteCode(err) == sqliteBusy && time.Since(began) < time.Second }
+	err = ownsql.RetryRaces(ctx, lost, func() (err error) {
+		db, err = datasource.Open(ctx, a.client.RM(), cfg)
+		return err
+	})
+	return db, err
 }
 
 // maxConcurrentCreations limits how many undo tables are created concurrently, because an application may open the databases of

@@ -90,22 +90,18 @@ func TestAServiceStartsWithoutTheCoordinator(t *testing.T) {
 
 func TestReplicasCreateTheUndoTableConcurrently(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
-		// Create the database before the replicas start. The first connection switches a new SQLite file to WAL mode,
-		// and SQLite fails a concurrent switch with SQLITE_BUSY instead of waiting for the busy timeout.
-		plain, err := sql.Open(driver, dsn)
-		require.NoError(t, err)
-		require.NoError(t, plain.PingContext(t.Context()))
-		require.NoError(t, plain.Close())
-
 		cfg := qiao.Config{Addresses: []string{servertest.Start(t)}}
 		var replicas sync.WaitGroup
+		start := make(chan struct{})
 		for range 6 {
 			q := connect(t, cfg)
 			replicas.Go(func() {
+				<-start
 				_, err := q.OpenDB(t.Context(), driver, dsn)
 				assert.NoError(t, err)
 			})
 		}
+		close(start)
 		replicas.Wait()
 	})
 }

@@ -82,6 +82,7 @@ func TestInterruptedProbesFailOpening(t *testing.T) {
 	}{
 		{datasource.AT, "SELECT @@group_replication_group_name"},
 		{datasource.AT, "SELECT @@wsrep_on"},
+		{datasource.AT, "SELECT @@completion_type"},
 		{datasource.AT, "SELECT @@innodb_native_foreign_keys"},
 		{datasource.AT, "select @@version_comment"},
 		{datasource.AT, "SET wsrep_sync_wait"},

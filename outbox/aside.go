@@ -5,9 +5,11 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/errdoc"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // The relay is the background loop that sends the outbox's messages. If a message
@@ -30,8 +32,8 @@ type Backlog struct {
 // Backlog counts the unsent messages. It scans the whole outbox table, which is small unless something is wrong.
 func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 	var oldest int64
-	err = o.db.QueryRowContext(withoutGlobalTx(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
-		"COALESCE(MIN(CASE WHEN set_aside = 0 THEN created END), 0) FROM qiao_outbox").Scan(&b.Waiting, &b.SetAside, &oldest)
+	err = o.pool.ScanRow(withoutGlobalTx(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
+		"COALESCE(MIN(CASE WHEN set_aside = 0 THEN created END), 0) FROM qiao_outbox", nil, &b.Waiting, &b.SetAside, &oldest)
 	if err != nil {
 		return b, fmt.Errorf("outbox: count messages: %w", err)
 	}
@@ -56,32 +58,31 @@ type Aside struct {
 
 // SetAside returns up to limit dead letters, oldest first.
 func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err error) {
-	rows, err := o.db.QueryContext(withoutGlobalTx(ctx), o.rebind("SELECT attempts, last_error, "+messageColumns+" FROM qiao_outbox WHERE set_aside = 1 ORDER BY id LIMIT ?"), limit)
+	const query = "SELECT attempts, last_error, " + messageColumns + " FROM qiao_outbox WHERE set_aside = 1 ORDER BY id LIMIT ?"
+	err = o.pool.ForEachRow(withoutGlobalTx(ctx), query, []any{limit}, func(rows *sql.Rows) error {
+		var a Aside
+		// A message with unreadable headers is listed too, because that may be why it was set aside.
+		if err := a.scan(rows.Scan, &a.Attempts, &a.LastError); err != nil && !errors.Is(err, errUnreadable) {
+			return err
+		}
+		found = append(found, a)
+		return nil
+	})
 	if err != nil {
 		return nil, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
-	defer rows.Close()
-	for rows.Next() {
-		var a Aside
-		// A message with unreadable headers is listed too, because that may be why it was set aside.
-		err := a.scan(rows.Scan, &a.Attempts, &a.LastError)
-		if err != nil && !errors.Is(err, errUnreadable) {
-			return nil, fmt.Errorf("outbox: messages that were set aside: %w", err)
-		}
-		found = append(found, a)
-	}
-	return found, rows.Err()
+	return found, nil
 }
 
 // Retry puts the dead letters with these message IDs back into the queue, and returns how many it found. Later messages
 // with the same key may have been sent in the meantime, so a retried message can arrive out of order.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
-	return o.changeAside(ctx, "UPDATE "+o.withIndexHint("qiao_outbox")+" SET set_aside = 0, attempts = 0", ids)
+	return o.changeAside(ctx, "UPDATE qiao_outbox"+o.pool.IndexHint(ownsql.Primary)+" SET set_aside = 0, attempts = 0", ids)
 }
 
 // Discard deletes the dead letters with these message IDs, and returns how many it found.
 func (o *Outbox) Discard(ctx context.Context, ids ...string) (int64, error) {
-	return o.changeAside(ctx, o.deleteByID("qiao_outbox"), ids)
+	return o.changeAside(ctx, o.pool.DeleteByKey("qiao_outbox", ownsql.Primary), ids)
 }
 
 // changeAside runs an UPDATE or DELETE on the dead letters with the given message IDs.
@@ -92,19 +93,21 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	list, args := inList(ids)
+	list, args := ownsql.InList(ids)
 	var found []rowID
 	query := "SELECT id, message_id FROM qiao_outbox WHERE set_aside = 1 AND message_id IN " + list + " ORDER BY id"
-	err = o.forEachRow(withoutGlobalTx(ctx), query, args, func(rows *sql.Rows) error {
+	err = o.pool.ForEachRow(withoutGlobalTx(ctx), query, args, func(rows *sql.Rows) error {
 		var r rowID
 		err := rows.Scan(&r.id, &r.messageID)
-		found = append(found, r)
+		if slices.Contains(ids, r.messageID) { // The collation may also match other IDs.
+			found = append(found, r)
+		}
 		return err
 	})
 	if err != nil {
 		return 0, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
-	n, err = o.execOnRows(withoutGlobalTx(ctx), o.db, statement+" WHERE set_aside = 1 AND", found)
+	n, err = o.execOnRows(withoutGlobalTx(ctx), o.pool, statement+" WHERE set_aside = 1 AND", found)
 	if err != nil {
 		return n, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
@@ -116,7 +119,7 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 // reached maxAttempts.
 func (o *Outbox) recordFailure(ctx context.Context, id int64, countsAsAttempt, permanent bool, maxAttempts int, cause error) (aside bool, err error) {
 	var attempts int
-	if err := o.db.QueryRowContext(ctx, o.rebind("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {
+	if err := o.pool.ScanRow(ctx, "SELECT attempts FROM qiao_outbox WHERE id = ?", []any{id}, &attempts); err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}
 	if countsAsAttempt {
@@ -129,7 +132,7 @@ func (o *Outbox) recordFailure(ctx context.Context, id int64, countsAsAttempt, p
 	}
 
 	const maxErrorLength = 1000 // in characters
-	_, err = o.db.ExecContext(ctx, o.rebind("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
+	_, err = o.pool.ExecContext(ctx, "UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?",
 		attempts, setAsideColumn, sanitizeText(errdoc.Strip(cause.Error()), maxErrorLength), id)
 	if err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)

@@ -87,7 +87,7 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 	var window []row
 	xids := map[string]bool{}
 	const query = "SELECT id, created, set_aside, xid FROM qiao_outbox WHERE id >= ? ORDER BY id LIMIT ?"
-	err = o.forEachRow(ctx, query, []any{from, censusWindow}, func(rows *sql.Rows) error {
+	err = o.pool.ForEachRow(ctx, query, []any{from, censusWindow}, func(rows *sql.Rows) error {
 		var r row
 		err := rows.Scan(&r.id, &r.created, &r.aside, &r.xid)
 		window = append(window, r)

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/script/ddl"
@@ -16,13 +16,17 @@ import (
 // database is a connection pool with the name of its driver. Its methods hide the differences between MySQL, PostgreSQL
 // and SQLite from Outbox and Inbox.
 type database struct {
-	db     *sql.DB
+	pool   *ownsql.Pool
 	driver string
+}
+
+func newDatabase(db *sql.DB, driver string) database {
+	return database{&ownsql.Pool{DB: db, Dialect: ownsql.DialectOf(driver)}, driver}
 }
 
 // requireTable checks that a table exists. If it does not, the error names the qiao command that creates the table.
 func (d database) requireTable(ctx context.Context, table, command string) error {
-	switch err := ddl.Ask(withoutGlobalTx(ctx), d.db, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
+	switch err := ddl.Ask(withoutGlobalTx(ctx), d.pool.DB, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
 	case sqlerr.NoTable(err):
 		return fmt.Errorf("%w: create the table %s with qiao %s", err, table, command)
 	case err != nil:
@@ -34,7 +38,7 @@ func (d database) requireTable(ctx context.Context, table, command string) error
 // warnOfShardingProxy logs a warning if the table is behind a sharding proxy.
 func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 	if d.driver != "sqlite" {
-		shardproxy.Warn(withoutGlobalTx(ctx), d.db, d.driver == "pgx", table)
+		shardproxy.Warn(withoutGlobalTx(ctx), d.pool.DB, d.driver == "pgx", table)
 	}
 }
 
@@ -51,7 +55,7 @@ func (d database) readName(ctx context.Context) string {
 		query = "SELECT file FROM pragma_database_list WHERE name = 'main'"
 	}
 	var name string
-	err := d.db.QueryRowContext(withoutGlobalTx(ctx), query).Scan(&name)
+	err := d.pool.ScanRow(withoutGlobalTx(ctx), query, nil, &name)
 	if err != nil || name == "" {
 		return d.driver
 	}
@@ -70,62 +74,13 @@ func (d database) hasTable(ctx context.Context, table string) (has bool, err err
 	case "sqlite":
 		query = "SELECT COUNT(*) > 0 FROM sqlite_master WHERE name = '%s'"
 	}
-	err = d.db.QueryRowContext(ctx, fmt.Sprintf(query, table)).Scan(&has)
+	err = d.pool.ScanRow(ctx, fmt.Sprintf(query, table), nil, &has)
 	return has, err
-}
-
-// withIndexHint returns the table reference for a statement that locks rows by primary key. For MySQL and MariaDB it adds an
-// index hint. Without the hint they scan a small table, and the statement would then wait for every uncommitted row in
-// it.
-func (d database) withIndexHint(table string) string {
-	if d.driver == "mysql" {
-		return table + " FORCE INDEX (PRIMARY)"
-	}
-	return table
-}
-
-// deleteByID returns the start of a DELETE statement that selects rows by primary key, with the index hint of withIndexHint.
-func (d database) deleteByID(table string) string {
-	if d.driver == "mysql" {
-		return "DELETE " + table + " FROM " + d.withIndexHint(table) // only the multiple-table syntax accepts a hint
-	}
-	return "DELETE FROM " + table
 }
 
 // maxPerStatement is the largest number of values in an IN list, and the page size of bulk operations. MariaDB converts a
 // list of 1,000 values into a join, which may scan the table.
 const maxPerStatement = 500
-
-// forEachRow runs a query and calls scanRow for each row of the result.
-func (d database) forEachRow(ctx context.Context, query string, args []any, scanRow func(*sql.Rows) error) error {
-	rows, err := d.db.QueryContext(ctx, d.rebind(query), args...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if err := scanRow(rows); err != nil {
-			return err
-		}
-	}
-	return rows.Err()
-}
-
-// rebind converts the "?" placeholders of a statement to the database's syntax, which is $1, $2, … for PostgreSQL.
-func (d database) rebind(statement string) string {
-	if d.driver != "pgx" {
-		return statement
-	}
-	return placeholder.Number(statement)
-}
-
-// inList returns a placeholder list such as "(?, ?, ?)" for an IN condition, and the values as its arguments.
-func inList[T any](values []T) (list string, args []any) {
-	for _, v := range values {
-		args = append(args, v)
-	}
-	return "(" + strings.TrimSuffix(strings.Repeat("?, ", len(values)), ", ") + ")", args
-}
 
 // sanitizeText makes text safe to store in a column of limit characters. It replaces zero bytes and invalid UTF-8 with "?",
 // and truncates the result.

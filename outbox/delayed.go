@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // Delayed messages are stored in a separate table, and the relay (the loop that
@@ -86,7 +88,7 @@ func (r *Relay) moveNextDuePage(ctx context.Context, now time.Time) (page []dueM
 func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (page []dueMessage, err error) {
 	const query = "SELECT id, message_id, due, xid FROM " + delayedTable +
 		" WHERE due BETWEEN ? AND ? AND (due > ? OR id > ?) ORDER BY due, id LIMIT ?"
-	err = o.forEachRow(ctx, query, []any{after.due, now.UnixMilli(), after.due, after.id, maxPerStatement}, func(rows *sql.Rows) error {
+	err = o.pool.ForEachRow(ctx, query, []any{after.due, now.UnixMilli(), after.due, after.id, maxPerStatement}, func(rows *sql.Rows) error {
 		var m dueMessage
 		err := rows.Scan(&m.id, &m.messageID, &m.due, &m.xid)
 		page = append(page, m)
@@ -115,7 +117,7 @@ func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 	if len(page) == 0 {
 		return nil
 	}
-	tx, err := o.db.BeginTx(ctx, nil)
+	tx, err := o.pool.DB.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -140,8 +142,8 @@ func (o *Outbox) moveToOutbox(ctx context.Context, tx *sql.Tx, page []dueMessage
 
 	idCondition, args := o.whereIDs(ids)
 	// The column due becomes the outbox's column created.
-	result, err := tx.ExecContext(ctx, o.rebind("INSERT INTO qiao_outbox ("+messageColumns+") SELECT "+delayedColumns+
-		" FROM "+o.withIndexHint(delayedTable)+" WHERE "+idCondition+" ORDER BY due, id"), args...)
+	result, err := tx.ExecContext(ctx, o.pool.Rebind("INSERT INTO qiao_outbox ("+messageColumns+") SELECT "+delayedColumns+
+		" FROM "+delayedTable+o.pool.IndexHint(ownsql.Primary)+" WHERE "+idCondition+" ORDER BY due, id"), args...)
 	if err != nil {
 		return err
 	}
@@ -149,16 +151,16 @@ func (o *Outbox) moveToOutbox(ctx context.Context, tx *sql.Tx, page []dueMessage
 	if err != nil {
 		return err
 	}
-	deleted, err := o.execOnRows(ctx, tx, o.deleteByID(delayedTable)+" WHERE", rows)
+	deleted, err := o.execOnRows(ctx, tx, o.pool.DeleteByKey(delayedTable, ownsql.Primary)+" WHERE", rows)
 	if err != nil {
 		return err
 	}
 
 	// Check for undo records again, because a lagging replica may have served the first check. The rows are locked at
 	// this point, so no rollback can complete during this check.
-	list, args := inList(xids)
+	list, args := ownsql.InList(xids)
 	var undoRecords int
-	err = tx.QueryRowContext(ctx, o.rebind("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&undoRecords)
+	err = tx.QueryRowContext(ctx, o.pool.Rebind("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&undoRecords)
 	if err != nil {
 		return err
 	}
@@ -177,6 +179,6 @@ func (o *Outbox) countOverdue(ctx context.Context) (n int, err error) {
 	if !exists {
 		return 0, nil
 	}
-	err = o.db.QueryRowContext(ctx, o.rebind("SELECT COUNT(*) FROM "+delayedTable+" WHERE due <= ?"), time.Now().UnixMilli()).Scan(&n)
+	err = o.pool.ScanRow(ctx, "SELECT COUNT(*) FROM "+delayedTable+" WHERE due <= ?", []any{time.Now().UnixMilli()}, &n)
 	return n, err
 }

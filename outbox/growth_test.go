@@ -16,17 +16,17 @@ var growth = flag.Int("growth", 100, "the smaller number of messages in tests of
 // cost runs work, and returns the number of its allocations and the number of rows that it makes the database server
 // read.
 func (g *rig) cost(work func()) (allocations, rows int) {
-	g.db.SetMaxOpenConns(1) // the server keeps these counters for each session
+	g.pool.DB.SetMaxOpenConns(1) // the server keeps these counters for each session
 	count := func() (allocations, rows int) {
 		if g.driver == "mysql" {
 			for _, name := range []string{"Handler_read_key", "Handler_read_next", "Handler_read_rnd_next"} {
 				var n int
-				require.NoError(g, g.db.QueryRowContext(g.Context(), "SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
+				require.NoError(g, g.pool.DB.QueryRowContext(g.Context(), "SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
 				rows += n
 			}
 		}
 		if g.driver == "pgx" {
-			g.exec(g.db, "SELECT pg_stat_force_next_flush()")
+			g.exec(g.pool.DB, "SELECT pg_stat_force_next_flush()")
 			rows = g.number("SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relid = 'qiao_outbox'::regclass")
 		}
 		var stats runtime.MemStats
@@ -44,12 +44,12 @@ func (g *rig) cost(work func()) (allocations, rows int) {
 var obstacles = map[string]func(g *rig, n int){
 	"nothing": func(*rig, int) {},
 	"an open transaction": func(g *rig, n int) {
-		g.putGlobal(g.db)
+		g.putGlobal(g.pool.DB)
 		g.fill(n-1, func(int) Message { return Message{Topic: "t", Key: "held"} })
 	},
 	"set aside": func(g *rig, n int) {
 		g.fill(n, func(int) Message { return Message{Topic: "t"} })
-		g.exec(g.db, "UPDATE qiao_outbox SET set_aside = 1")
+		g.exec(g.pool.DB, "UPDATE qiao_outbox SET set_aside = 1")
 	},
 	"a failing topic": func(g *rig, n int) {
 		g.failBad(errBroker, 0)
@@ -58,8 +58,8 @@ var obstacles = map[string]func(g *rig, n int){
 }
 
 func (g *rig) clear() {
-	g.exec(g.db, "DELETE FROM qiao_outbox")
-	g.exec(g.db, "DELETE FROM undo_log")
+	g.exec(g.pool.DB, "DELETE FROM qiao_outbox")
+	g.exec(g.pool.DB, "DELETE FROM undo_log")
 	g.sent = nil
 	g.relay.queue = queue{}
 }
@@ -67,7 +67,7 @@ func (g *rig) clear() {
 func TestABacklogCostsTheSameForEachMessage(t *testing.T) {
 	onAll(t, func(g *rig) {
 		if g.driver == "pgx" { // new statistics would change the plans at a random moment
-			g.exec(g.db, "ALTER TABLE qiao_outbox SET (autovacuum_enabled = false)")
+			g.exec(g.pool.DB, "ALTER TABLE qiao_outbox SET (autovacuum_enabled = false)")
 		}
 		g.relay.cfg.Batch = min(*growth/10, 100)
 		g.relay.minSnapshotRows = min(*growth/3, 1000)
@@ -103,7 +103,7 @@ func TestAnIdleRelayDoesNotReadWhatCannotBeSent(t *testing.T) {
 			g.put(Message{Topic: "t"})
 			require.Zero(g, g.await(1), "a new message does not wait")
 			g.idle(3 * g.relay.cfg.Poll)
-			g.exec(g.db, release)
+			g.exec(g.pool.DB, release)
 			require.LessOrEqual(g, g.await(2), n*idlePace, name)
 		}
 	})

@@ -74,7 +74,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 
 func (w *world) execute(statement string, args ...any) {
 	w.t.Helper()
-	_, err := w.out.db.ExecContext(w.t.Context(), statement, args...)
+	_, err := w.out.pool.DB.ExecContext(w.t.Context(), statement, args...)
 	require.NoError(w.t, err, statement)
 }
 

@@ -28,7 +28,7 @@ func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox
 	if consumer == "" || consumer != sanitizeText(consumer, 64) {
 		return nil, fmt.Errorf("inbox: the consumer's name %q must be text of 1 to 64 characters", consumer)
 	}
-	box := &Inbox{database{db, driver}, consumer}
+	box := &Inbox{newDatabase(db, driver), consumer}
 	if err := box.requireTable(ctx, "qiao_inbox", "inbox-table"); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
@@ -67,23 +67,20 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 	}
 }
 
-// mysqlDeadlock is the number of MySQL's error ER_LOCK_DEADLOCK.
-const mysqlDeadlock = 1213
-
 // applyIfNew inserts the inbox record of a message and runs work, in one local transaction. If the record already
 // exists, it returns false without running work. A concurrent delivery of the same message blocks at the INSERT.
 func (box *Inbox) applyIfNew(ctx context.Context, digest, id string, work func(*sql.Tx) error) (bool, error) {
-	tx, err := box.db.BeginTx(ctx, nil)
+	tx, err := box.pool.DB.BeginTx(ctx, nil)
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after Commit
 	const insert = "INSERT INTO qiao_inbox (digest, consumer, message_id, deliveries, applied) VALUES (?, ?, ?, 1, ?)"
-	_, err = tx.ExecContext(sqlctx.Bookkeeping(ctx), box.rebind(insert), digest, box.consumer, sanitizeText(id, 255), time.Now().UnixMilli())
+	_, err = tx.ExecContext(sqlctx.Bookkeeping(ctx), box.pool.Rebind(insert), digest, box.consumer, sanitizeText(id, 255), time.Now().UnixMilli())
 	if sqlerr.Duplicate(err) {
 		return false, nil
 	}
-	if sqlerr.MySQLNumber(err) == mysqlDeadlock {
+	if sqlerr.Deadlock(err) {
 		// When one delivery rolls back while several others wait for its row, InnoDB lets one waiter continue and fails
 		// the rest with a deadlock error. So try again.
 		_ = tx.Rollback()
@@ -104,7 +101,7 @@ func (box *Inbox) applyIfNew(ctx context.Context, digest, id string, work func(*
 // so it waits for that transaction's outcome. If the record is gone by then, the message must be applied again.
 func (box *Inbox) recordDuplicate(ctx context.Context, digest string) (bool, error) {
 	const update = "UPDATE qiao_inbox SET deliveries = deliveries + 1 WHERE digest = ?"
-	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true /* respect */), box.rebind(update), digest)
+	result, err := box.pool.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true /* respect */), update, digest)
 	if err != nil {
 		return false, err
 	}
@@ -132,12 +129,12 @@ func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64,
 // cleanPage deletes up to maxPerStatement of this consumer's records that were applied before the given Unix time in
 // milliseconds, and returns their number.
 func (box *Inbox) cleanPage(ctx context.Context, before int64) (int64, error) {
-	const oldRecords = " FROM qiao_inbox WHERE consumer = ? AND applied < ? ORDER BY applied LIMIT ?"
+	oldRecords := " FROM qiao_inbox WHERE consumer = ? AND " + box.pool.EqualsExactly("consumer") + " AND applied < ? ORDER BY applied LIMIT ?"
 	statement := "DELETE FROM qiao_inbox WHERE digest IN (SELECT digest" + oldRecords + ")"
 	if box.driver == "mysql" {
 		statement = "DELETE" + oldRecords
 	}
-	result, err := box.db.ExecContext(ctx, box.rebind(statement), box.consumer, before, maxPerStatement)
+	result, err := box.pool.ExecContext(ctx, statement, box.consumer, box.consumer, before, maxPerStatement)
 	if err != nil {
 		return 0, err
 	}

@@ -17,8 +17,8 @@ import (
 func TestDeliveriesThatWaitForAFailingOneSucceed(t *testing.T) {
 	g := newRig(t, "mysql", testenv.MariaDB(t))
 	ctx := t.Context()
-	require.NoError(t, CreateInboxTable(ctx, g.db, "mysql"))
-	box, err := OpenInbox(ctx, g.db, "mysql", "points")
+	require.NoError(t, CreateInboxTable(ctx, g.pool.DB, "mysql"))
+	box, err := OpenInbox(ctx, g.pool.DB, "mysql", "points")
 	require.NoError(t, err)
 	const waiters = 4
 	const waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state = 'Update'"

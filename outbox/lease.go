@@ -37,7 +37,7 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 
 	var owner string
 	var beat int64
-	if err := o.db.QueryRowContext(ctx, "SELECT owner, beat FROM qiao_outbox_relay WHERE id = 1").Scan(&owner, &beat); err != nil {
+	if err := o.pool.ScanRow(ctx, "SELECT owner, beat FROM qiao_outbox_relay WHERE id = 1", nil, &owner, &beat); err != nil {
 		return false, fmt.Errorf("find out which relay holds the lease: %w", err)
 	}
 	if owner != l.owner || beat != l.beat || l.unchangedSince.IsZero() {
@@ -52,7 +52,7 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 		return false, nil
 	}
 
-	result, err := o.db.ExecContext(ctx, o.rebind("UPDATE qiao_outbox_relay SET owner = ?, beat = beat + 1 WHERE id = 1 AND owner = ? AND beat = ?"),
+	result, err := o.pool.ExecContext(ctx, "UPDATE qiao_outbox_relay SET owner = ?, beat = beat + 1 WHERE id = 1 AND owner = ? AND beat = ?",
 		l.relayID, owner, beat)
 	if err != nil {
 		return false, fmt.Errorf("get the right to send: %w", err)
@@ -98,6 +98,6 @@ func (l *lease) keepAlive(ctx context.Context, o *Outbox, now func() time.Time) 
 // release gives up the lease, so that another relay can take over without waiting for it to expire.
 func (l *lease) release(ctx context.Context, o *Outbox) error {
 	l.validUntil = time.Time{}
-	_, err := o.db.ExecContext(ctx, o.rebind("UPDATE qiao_outbox_relay SET owner = '' WHERE id = 1 AND owner = ?"), l.relayID)
+	_, err := o.pool.ExecContext(ctx, "UPDATE qiao_outbox_relay SET owner = '' WHERE id = 1 AND owner = ?", l.relayID)
 	return err
 }

@@ -51,13 +51,13 @@ type monitor struct {
 // addMonitor adds o to the metrics until its pool is closed.
 func addMonitor(o *Outbox) {
 	registerCollector()
-	pool := weak.Make(o.db)
+	pool := weak.Make(o.pool.DB)
 	monitors.Lock()
 	defer monitors.Unlock()
 	if monitors.byPool[pool] == nil {
 		monitors.byPool[pool] = &monitor{pool: pool, driver: o.driver, name: o.name,
 			log: backlog.NewFailureLog(backlog.Outbox, slog.Default())}
-		runtime.AddCleanup(o.db, removeMonitor, pool)
+		runtime.AddCleanup(o.pool.DB, removeMonitor, pool)
 	}
 }
 
@@ -127,7 +127,7 @@ func (m *monitor) count(previous *census) {
 	}
 	ctx, cancel := context.WithTimeout(withoutGlobalTx(context.Background()), databaseTimeout)
 	defer cancel()
-	o := &Outbox{database: database{db, m.driver}}
+	o := &Outbox{database: newDatabase(db, m.driver)}
 	c, err := o.takeCensus(ctx, previous)
 	switch {
 	case err == nil:

@@ -29,7 +29,7 @@ func (g *rig) gauge(kind backlog.Kind) *tally {
 }
 
 func (g *rig) putRow(table, timeColumn, xid string, millis int64) {
-	g.exec(g.db, fmt.Sprintf("INSERT INTO %s (message_id, xid, topic, ordering_key, headers, body, %s) VALUES ('m', '%s', 't', '', '', '', %d)",
+	g.exec(g.pool.DB, fmt.Sprintf("INSERT INTO %s (message_id, xid, topic, ordering_key, headers, body, %s) VALUES ('m', '%s', 't', '', '', '', %d)",
 		table, timeColumn, xid, millis))
 }
 
@@ -38,10 +38,10 @@ func TestTheGaugesCountWhatIsDue(t *testing.T) {
 	onAll(t, func(g *rig) {
 		require.NotEqual(g, g.driver, g.name)
 		require.Equal(g, &tally{}, g.gauge(backlog.Outbox))
-		require.NoError(g, CreateDelayedTables(g.Context(), g.db, g.driver))
+		require.NoError(g, CreateDelayedTables(g.Context(), g.pool.DB, g.driver))
 		g.putRow("qiao_outbox", "created", "", 1000)
-		g.exec(g.db, "UPDATE qiao_outbox SET set_aside = 1")
-		g.putGlobal(g.db)
+		g.exec(g.pool.DB, "UPDATE qiao_outbox SET set_aside = 1")
+		g.putGlobal(g.pool.DB)
 		g.putRow(delayedTable, "due", "tc:8091:1", 2000)
 		g.put(Message{Topic: "t", Due: time.Now().Add(time.Hour)})
 		require.Equal(g, &tally{}, g.gauge(backlog.Outbox), "set aside, undecided or delayed")
@@ -51,7 +51,7 @@ func TestTheGaugesCountWhatIsDue(t *testing.T) {
 		require.Equal(g, &tally{1, time.UnixMilli(4000)}, g.gauge(backlog.Outbox))
 		g.putRow(delayedTable, "due", "", 3000)
 		require.Equal(g, &tally{2, time.UnixMilli(3000)}, g.gauge(backlog.Outbox))
-		g.exec(g.db, "DELETE FROM undo_log")
+		g.exec(g.pool.DB, "DELETE FROM undo_log")
 		require.Equal(g, &tally{4, time.UnixMilli(0)}, g.gauge(backlog.Outbox))
 	})
 }
@@ -72,7 +72,7 @@ func TestACensusOfALongTable(t *testing.T) {
 	onAll(t, func(g *rig) {
 		obstacles["set aside"](g, 2000)
 		if g.driver == "pgx" { // as autovacuum would; without statistics, PostgreSQL sorts a table as small as this
-			g.exec(g.db, "ANALYZE qiao_outbox")
+			g.exec(g.pool.DB, "ANALYZE qiao_outbox")
 		}
 		require.Equal(g, &tally{}, g.gauge(backlog.Outbox))
 		g.putRow("qiao_outbox", "created", "", 1000)
@@ -92,8 +92,8 @@ func TestAnUnknownBacklogIsNotZero(t *testing.T) {
 			return func() { require.NoError(g, tx.Rollback()) }
 		},
 		"the database refuses": func(g *rig) func() {
-			g.exec(g.db, "ALTER TABLE qiao_outbox RENAME TO away")
-			return func() { g.exec(g.db, "ALTER TABLE away RENAME TO qiao_outbox") }
+			g.exec(g.pool.DB, "ALTER TABLE qiao_outbox RENAME TO away")
+			return func() { g.exec(g.pool.DB, "ALTER TABLE away RENAME TO qiao_outbox") }
 		},
 	} {
 		inBubble(t, name, func(g *rig) {
@@ -118,7 +118,7 @@ func TestAClosedPoolLeavesTheMetrics(t *testing.T) {
 	dsn := testenv.SQLite(t)
 	g := newRig(t, "sqlite", dsn)
 	require.NotNil(t, g.gauge(backlog.Outbox))
-	require.NoError(t, g.db.Close())
+	require.NoError(t, g.pool.DB.Close())
 	require.Nil(t, g.gauge(backlog.Outbox))
 
 	db, err := sql.Open("sqlite", dsn)
@@ -147,7 +147,7 @@ func TestALastingFailureIsLoggedInSummary(t *testing.T) {
 		inBubble(t, name, func(g *rig) {
 			g.fill(c.messages, func(int) Message { return Message{Topic: "t"} })
 			if c.table != "" {
-				g.exec(g.db, "ALTER TABLE "+c.table+" RENAME TO away")
+				g.exec(g.pool.DB, "ALTER TABLE "+c.table+" RENAME TO away")
 			}
 			var log bytes.Buffer
 			repaired := time.Now().Add(3 * time.Minute)
@@ -161,7 +161,7 @@ func TestALastingFailureIsLoggedInSummary(t *testing.T) {
 			require.NoError(g, err)
 			time.Sleep(time.Until(repaired)) // on the fake clock
 			if c.table != "" {
-				g.exec(g.db, "ALTER TABLE away RENAME TO "+c.table)
+				g.exec(g.pool.DB, "ALTER TABLE away RENAME TO "+c.table)
 			}
 			time.Sleep(time.Minute) // on the fake clock
 			r.Close()

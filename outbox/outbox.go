@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
@@ -51,9 +52,6 @@ type Message struct {
 // Outbox is the table of messages in one database. It is safe for concurrent use.
 type Outbox struct {
 	database
-	// forUpdate is " FOR UPDATE", or "" for SQLite. Appended to a query, it makes the primary serve the query, even
-	// behind a proxy that sends reads to replicas.
-	forUpdate string
 	// name is the name of the database, for metrics and logs.
 	name string
 }
@@ -66,10 +64,7 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	if _, err := DDL(driver); err != nil {
 		return nil, err
 	}
-	o := &Outbox{database: database{db, driver}, forUpdate: " FOR UPDATE"}
-	if driver == "sqlite" {
-		o.forUpdate = ""
-	}
+	o := &Outbox{database: newDatabase(db, driver)}
 	for table, command := range map[string]string{
 		"qiao_outbox": "outbox-table", "qiao_outbox_relay": "outbox-table", "undo_log": "undo-table",
 	} {
@@ -165,8 +160,8 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 func (o *Outbox) insert(ctx context.Context, tx Execer, into string, args []any) error {
 	const valuesPerRow = 7
 	for chunk := range slices.Chunk(args, valuesPerRow*maxInsertRows) {
-		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(chunk)/valuesPerRow), ", ")
-		if _, err := tx.ExecContext(ctx, o.rebind("INSERT INTO "+into+" VALUES "+rows), chunk...); err != nil {
+		rows := ownsql.Repeat("(?, ?, ?, ?, ?, ?, ?)", ", ", len(chunk)/valuesPerRow)
+		if _, err := tx.ExecContext(ctx, o.pool.Rebind("INSERT INTO "+into+" VALUES "+rows), chunk...); err != nil {
 			return err
 		}
 	}

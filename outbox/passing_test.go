@@ -28,7 +28,7 @@ func (g *rig) failKeys(after time.Duration) (failures *int) {
 
 // fillKeys writes n messages to one topic. Each message has a different key, which is also its ID.
 func (g *rig) fillKeys(prefix string, n int) {
-	g.exec(g.db, fmt.Sprintf("WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %d) "+
+	g.exec(g.pool.DB, fmt.Sprintf("WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %d) "+
 		"INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) "+
 		"SELECT '%s' || i, '', 't', '%[2]s' || i, '', '', 0 FROM n", n, prefix))
 }
@@ -36,8 +36,8 @@ func (g *rig) fillKeys(prefix string, n int) {
 // unsyncedRig returns an SQLite rig that does not sync to disk, for tests with thousands of writes.
 func unsyncedRig(t *testing.T) *rig {
 	g := sqliteRig(t)
-	g.db.SetMaxOpenConns(1)
-	g.exec(g.db, "PRAGMA synchronous = OFF")
+	g.pool.DB.SetMaxOpenConns(1)
+	g.exec(g.pool.DB, "PRAGMA synchronous = OFF")
 	g.relay.cfg.Batch, g.relay.minSnapshotRows = 100, 1000 // the defaults
 	return g
 }

@@ -136,8 +136,8 @@ func TestAReplicaThatIsBehind(t *testing.T) {
 		require.NoError(t, err)
 		connector, err := plain.Driver().(driver.DriverContext).OpenConnector(dsn)
 		require.NoError(t, err)
-		out.db = sql.OpenDB(laggingProxy{connector})
-		defer func() { require.NoError(t, out.db.Close()) }()
+		out.pool.DB = sql.OpenDB(laggingProxy{connector})
+		defer func() { require.NoError(t, out.pool.DB.Close()) }()
 		sent := 0
 		r, err := newRelay(out, RelayConfig{Lease: time.Hour, Send: func(_ context.Context, messages []Message) error {
 			sent += len(messages)

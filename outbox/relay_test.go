@@ -75,8 +75,8 @@ func TestASnapshotThatIsOutOfDate(t *testing.T) {
 	g.relay.batchSize = 1
 	g.put(Message{ID: "1", Topic: "t"}, Message{ID: "2", Topic: "t"})
 	g.await(1)
-	g.exec(g.db, "DELETE FROM qiao_outbox; UPDATE sqlite_sequence SET seq = 1")
-	g.putGlobal(g.db) // reuses the row ID of the second message
+	g.exec(g.pool.DB, "DELETE FROM qiao_outbox; UPDATE sqlite_sequence SET seq = 1")
+	g.putGlobal(g.pool.DB) // reuses the row ID of the second message
 	g.idle(time.Second)
 	require.Equal(t, []string{"1"}, g.sent)
 }
@@ -98,7 +98,7 @@ func inBubble(t *testing.T, name string, test func(*rig)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := sqliteRig(t)
-			g.db.SetMaxOpenConns(1)
+			g.pool.DB.SetMaxOpenConns(1)
 			test(g)
 		})
 	})

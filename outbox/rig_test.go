@@ -68,17 +68,19 @@ func (g *rig) exec(on Execer, statement string) {
 }
 
 func (g *rig) number(query string) (n int) {
-	require.NoError(g, g.db.QueryRowContext(g.Context(), query).Scan(&n), query)
+	require.NoError(g, g.pool.DB.QueryRowContext(g.Context(), query).Scan(&n), query)
 	return n
 }
 
 func (g *rig) begin() *sql.Tx {
-	tx, err := g.db.BeginTx(g.Context(), nil)
+	tx, err := g.pool.DB.BeginTx(g.Context(), nil)
 	require.NoError(g, err)
 	return tx
 }
 
-func (g *rig) put(messages ...Message) { require.NoError(g, g.Put(g.Context(), g.db, messages...)) }
+func (g *rig) put(messages ...Message) {
+	require.NoError(g, g.Put(g.Context(), g.pool.DB, messages...))
+}
 
 func (g *rig) fill(n int, message func(int) Message) {
 	messages := make([]Message, n)

@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 	"strconv"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // This file has one iteration of the relay, the loop that passes the outbox's
@@ -240,7 +242,7 @@ func (r *Relay) handleMessageFailure(ctx context.Context, m Message, batch []*en
 func (r *Relay) deleteSent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if _, err := r.outbox.execOnRows(ctx, r.outbox.db, r.outbox.deleteByID("qiao_outbox")+" WHERE", r.pendingDeletes); err != nil {
+	if _, err := r.outbox.execOnRows(ctx, r.outbox.pool, r.outbox.pool.DeleteByKey("qiao_outbox", ownsql.Primary)+" WHERE", r.pendingDeletes); err != nil {
 		return fmt.Errorf("delete messages that were sent: %w", err)
 	}
 	r.pendingDeletes = nil

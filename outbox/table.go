@@ -11,7 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // This file has the statements with which the relay, the loop that sends messages,
@@ -30,7 +31,7 @@ const noRows = math.MinInt64
 // maxRowID returns the highest row ID in the outbox table, or noRows.
 func (o *Outbox) maxRowID(ctx context.Context) (int64, error) {
 	var id sql.NullInt64
-	if err := o.db.QueryRowContext(ctx, "SELECT MAX(id) FROM qiao_outbox").Scan(&id); err != nil {
+	if err := o.pool.ScanRow(ctx, "SELECT MAX(id) FROM qiao_outbox", nil, &id); err != nil {
 		return 0, fmt.Errorf("look for messages: %w", err)
 	}
 	if !id.Valid {
@@ -48,7 +49,7 @@ func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry,
 	const query = "SELECT id, ordering_key, topic, xid, LENGTH(body) FROM qiao_outbox " +
 		"WHERE CASE set_aside WHEN 0 THEN 0 END IS NOT NULL ORDER BY id LIMIT ?"
 	var e entry
-	err = o.forEachRow(ctx, query, []any{limit}, func(rows *sql.Rows) error {
+	err = o.pool.ForEachRow(ctx, query, []any{limit}, func(rows *sql.Rows) error {
 		err := rows.Scan(&e.id, &e.key, &e.topic, &e.xid, &e.size)
 		entries = append(entries, e)
 		return err
@@ -61,8 +62,8 @@ func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry,
 
 // countAside counts the set-aside messages whose row IDs are at most last.
 func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) {
-	query := o.rebind("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // a range makes PostgreSQL use the index
-	if err := o.db.QueryRowContext(ctx, query, last).Scan(&n); err != nil {
+	const query = "SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?" // a range makes PostgreSQL use the index
+	if err := o.pool.ScanRow(ctx, query, []any{last}, &n); err != nil {
 		return 0, fmt.Errorf("count the messages that were set aside: %w", err)
 	}
 	return n, nil
@@ -73,8 +74,8 @@ func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) 
 func (o *Outbox) unfinishedXIDs(ctx context.Context, xids map[string]bool) (map[string]bool, error) {
 	unfinished := map[string]bool{}
 	for chunk := range slices.Chunk(slices.Sorted(maps.Keys(xids)), maxPerStatement) {
-		list, args := inList(chunk)
-		err := o.forEachRow(ctx, "SELECT DISTINCT xid FROM undo_log WHERE xid IN "+list, args, func(rows *sql.Rows) error {
+		list, args := ownsql.InList(chunk)
+		err := o.pool.ForEachRow(ctx, "SELECT DISTINCT xid FROM undo_log WHERE xid IN "+list, args, func(rows *sql.Rows) error {
 			var x string
 			err := rows.Scan(&x)
 			unfinished[x] = true
@@ -89,7 +90,7 @@ func (o *Outbox) unfinishedXIDs(ctx context.Context, xids map[string]bool) (map[
 
 // whereIDs returns a WHERE condition, with its arguments, that selects the rows with these IDs.
 func (o *Outbox) whereIDs(ids []int64) (condition string, args []any) {
-	list, args := inList(ids)
+	list, args := ownsql.InList(ids)
 	if o.driver != "pgx" {
 		return "id IN " + list, args
 	}
@@ -118,15 +119,15 @@ func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []M
 			xids = append(xids, e.xid)
 		}
 		idCondition, args := o.whereIDs(ids)
-		xidList, xidArgs := inList(xids)
+		xidList, xidArgs := ownsql.InList(xids)
 		// NOT EXISTS covers the whole chunk: if any of its transactions has an undo
 		// record, no row is returned. FOR UPDATE sends the query to the primary.
 		// There is no ORDER BY, because it could make the database scan the primary
 		// key and lock other rows.
-		query := "SELECT id, " + messageColumns + " FROM " + o.withIndexHint("qiao_outbox") + " WHERE " + idCondition +
-			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + xidList + ")" + o.forUpdate
+		query := "SELECT id, " + messageColumns + " FROM qiao_outbox" + o.pool.IndexHint(ownsql.Primary) + " WHERE " + idCondition +
+			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + xidList + ")" + o.pool.ForUpdate()
 		rowsByID := make(map[int64]row, len(chunk))
-		err := o.forEachRow(ctx, query, append(args, xidArgs...), func(rows *sql.Rows) error {
+		err := o.pool.ForEachRow(ctx, query, append(args, xidArgs...), func(rows *sql.Rows) error {
 			var id int64
 			var r row
 			r.err = r.scan(rows.Scan, &id)
@@ -171,7 +172,6 @@ type rowID struct {
 // execOnRows runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end
 // in WHERE or AND, and execOnRows appends the condition that selects the rows.
 func (o *Outbox) execOnRows(ctx context.Context, execer Execer, statement string, rows []rowID) (affected int64, err error) {
-	const mysqlUnsafeUpdate = 1175 // ER_UPDATE_WITHOUT_KEY_IN_SAFE_MODE
 	chunkSize := maxPerStatement
 	for len(rows) > 0 {
 		chunk := rows[:min(chunkSize, len(rows))]
@@ -182,10 +182,10 @@ func (o *Outbox) execOnRows(ctx context.Context, execer Execer, statement string
 			messageIDs = append(messageIDs, r.messageID)
 		}
 		idCondition, args := o.whereIDs(ids)
-		list, messageArgs := inList(messageIDs)
-		result, err := execer.ExecContext(ctx, o.rebind(statement+" "+idCondition+" AND message_id IN "+list), append(args, messageArgs...)...)
-		if err != nil && chunkSize > 1 && wrap.MySQLNumber(err) == mysqlUnsafeUpdate {
-			chunkSize = 1 // with sql_safe_updates, MariaDB accepts deleteByID only for a single row
+		list, messageArgs := ownsql.InList(messageIDs)
+		result, err := execer.ExecContext(ctx, o.pool.Rebind(statement+" "+idCondition+" AND message_id IN "+list), append(args, messageArgs...)...)
+		if chunkSize > 1 && sqlerr.UnsafeUpdate(err) {
+			chunkSize = 1 // with sql_safe_updates, MariaDB accepts DeleteByKey only for a single row
 			continue
 		}
 		if err != nil {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/internal/connwait"
+	"github.com/qiao-tx/qiao/internal/lru"
 )
 
 // physicalConn is a real connection to the database, with its cache of prepared

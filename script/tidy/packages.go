@@ -27,7 +27,7 @@ func (t *checker) setPackages(rows []Package) {
 func (t *checker) allowedImports(row Package) map[string]bool {
 	allowed := map[string]bool{
 		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true, "internal/neterr": !row.Pure,
-		"internal/placeholder": true, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
+		"internal/ownsql": !row.Pure, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
 	}
 	var add func(names []string)
 	add = func(names []string) {

@@ -16,12 +16,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	schema "github.com/qiao-tx/qiao/script/server/db"
 )
 
 // dialect holds the SQL fragments and behavior that differ between MySQL (including MariaDB) and PostgreSQL.
 type dialect struct {
+	ownsql.Dialect
 	name string
 	// connector creates a connector for SQL transactions that take up to timeout. A statement waits for a lock for at
 	// most a fifth of timeout. passwordNow, if not nil, returns the password for
@@ -52,8 +54,6 @@ type dialect struct {
 	sendSeparately bool
 	// galeraQuery reports whether the server is a Galera node. It is "" if the server cannot be one.
 	galeraQuery string
-	// hasIndexHints is true if the database supports index hints.
-	hasIndexHints bool
 	// keepGreatest is the clause that makes an INSERT into qiao_ids keep the greater of the old and the new last_id.
 	keepGreatest string
 	// nowMillis is an expression for the current time in Unix milliseconds. Neither it nor nowMicros may be based on
@@ -122,6 +122,7 @@ var dialects = map[string]*dialect{
 }
 
 var mysqlDialect = &dialect{
+	Dialect:     ownsql.MySQL,
 	name:        "mysql",
 	connector:   mysqlConnector,
 	ddl:         schema.MySQL,
@@ -132,10 +133,9 @@ var mysqlDialect = &dialect{
 	readOnlyQuery: "SELECT CAST(@@read_only AS CHAR) NOT IN ('0','OFF') OR @@innodb_read_only",
 	revisionsQuery: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q FORCE INDEX (PRIMARY) LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
-	multiQuery:    true,
-	galeraQuery:   "SELECT @@wsrep_on",
-	hasIndexHints: true,
-	literal:       mysqlLiteral,
+	multiQuery:  true,
+	galeraQuery: "SELECT @@wsrep_on",
+	literal:     mysqlLiteral,
 	upsert: func(_ string, columns []string) string {
 		sets := make([]string, len(columns))
 		for i, c := range columns {
@@ -162,15 +162,15 @@ var mysqlDialect = &dialect{
 		switch {
 		case !errors.As(err, &e):
 			return otherFailure
-		case sqlerr.Duplicate(e):
+		case sqlerr.Duplicate(e), sqlerr.Deadlock(e), sqlerr.FailedCertification(e):
 			return txConflict
+		case sqlerr.LockTimeout(e):
+			return lockTimedOut
 		case sqlerr.ReadOnly(e):
 			return notPrimary
 		}
 		switch e.Number {
-		case 1213, 1020, 3101: // deadlock; row changed since it was read; conflict in a replication group
-			return txConflict
-		case 1205, 3572: // lock wait timeout; NOWAIT
+		case 3572: // NOWAIT
 			return lockTimedOut
 		case 1047, 3032: // the node is cut off from its Galera cluster or replication group
 			return notPrimary
@@ -197,6 +197,7 @@ var mysqlDialect = &dialect{
 }
 
 var postgresqlDialect = &dialect{
+	Dialect:   ownsql.PostgreSQL,
 	name:      "postgresql",
 	connector: postgresqlConnector,
 	ddl:       schema.PostgreSQL,
@@ -233,16 +234,14 @@ var postgresqlDialect = &dialect{
 		switch {
 		case !errors.As(err, &e):
 			return otherFailure
-		case sqlerr.Duplicate(e):
+		case sqlerr.Duplicate(e), sqlerr.Deadlock(e):
 			return txConflict
+		case sqlerr.LockTimeout(e):
+			return lockTimedOut
 		case sqlerr.ReadOnly(e):
 			return notPrimary
 		}
 		switch e.Code {
-		case "40001", "40P01": // serialization failure; deadlock
-			return txConflict
-		case "55P03": // lock not available
-			return lockTimedOut
 		case "25P03", "25P04": // the server ended the session, because this process had stalled
 			return otherFailure
 		case "53100": // disk full
@@ -329,9 +328,9 @@ func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
 type sessionConnector struct {
 	driver.Connector
 	setup string
-	// clusterSetup holds statements that make a cluster member's reads include the commits of the other members. Servers
-	// that do not know these variables return an error, which is ignored.
-	clusterSetup []string
+	// optionalSetup makes a cluster member's reads include the commits of the other members.
+	// Servers that do not know these variables return an error, which is ignored.
+	optionalSetup []string
 }
 
 // Connect implements driver.Connector.
@@ -355,8 +354,12 @@ func (c sessionConnector) configure(ctx context.Context, conn driver.ExecerConte
 	if _, err := conn.ExecContext(ctx, c.setup, nil); err != nil {
 		return err
 	}
+	// A proxy may refuse these settings with any error, and most servers have them already.
+	if _, err := conn.ExecContext(ctx, "SET SESSION "+ownsql.MySQLSession, nil); err != nil && (sqlerr.MySQLNumber(err) == 0 || sqlerr.Transient(err)) {
+		return err
+	}
 	const unknownVariable = 1193 // MySQL's error number
-	for _, text := range c.clusterSetup {
+	for _, text := range c.optionalSetup {
 		_, err := conn.ExecContext(ctx, text, nil)
 		if err != nil && sqlerr.MySQLNumber(err) != unknownVariable {
 			return err

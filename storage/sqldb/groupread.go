@@ -293,15 +293,6 @@ func (g *group) lockQueries(d *dialect, cached map[string]*record, uncachedXIDs 
 	})
 }
 
-// indexHint returns an index hint, or "" if the dialect has no hints or index is empty. Without the hint, the database may
-// scan a whole table that was recently small, and wait for rows that other sessions have locked.
-func (d *dialect) indexHint(index string) string {
-	if !d.hasIndexHints || index == "" {
-		return ""
-	}
-	return " FORCE INDEX (" + index + ")"
-}
-
 // fullRecordQueries returns the queries that read whole transactions into records. They also lock the transactions' rows in
 // global_table, which are the only locks that a Java coordinator respects.
 func (d *dialect) fullRecordQueries(xids []string, records map[string]*record) (all []rowQuery) {
@@ -353,7 +344,7 @@ func readHolders(ctx context.Context, q querier, d *dialect, wanted []storage.Ro
 // holderQueries returns the queries that read the holders of the wanted rows into holders.
 func holderQueries(d *dialect, wanted []storage.RowKey, holders map[storage.RowKey]holder) []rowQuery {
 	return chunkedQueries(wanted, func(part []storage.RowKey) *statement {
-		return inList(d.statement(fmt.Sprintf(selectLocks, d.indexHint("PRIMARY"))+" WHERE l.row_key IN "), part)
+		return inList(d.statement(fmt.Sprintf(selectLocks, d.IndexHint("PRIMARY"))+" WHERE l.row_key IN "), part)
 	}, func(rows *sql.Rows) error {
 		row, h, err := scanLock(rows)
 		holders[row] = h

@@ -129,7 +129,7 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		}
 		w.writeCompanions([]*record{r}) // the row in qiao_global, with the revision and the fingerprint
 		if isCommit(r.Global.Status) {  // Java may have died before it deleted the locks
-			whereIn(w, s.dialect.deletePrefix("lock_table", s.indexes.xid)+"xid IN ", []string{x})
+			whereIn(w, s.dialect.DeleteByKey("lock_table", s.indexes.xid)+" WHERE xid IN ", []string{x})
 		}
 		w.flush()
 		return w.err

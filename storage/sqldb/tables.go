@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/script/ddl"
 	"github.com/qiao-tx/qiao/storage"
@@ -85,7 +86,7 @@ func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (b
 type lockIndexes struct{ xid, branch string }
 
 func findLockIndexes(ctx context.Context, q querier, d *dialect) (i lockIndexes, err error) {
-	if !d.hasIndexHints {
+	if d.Dialect != ownsql.MySQL {
 		return i, nil
 	}
 	err = query(ctx, q, d.statement(`SELECT LOWER(column_name), index_name FROM information_schema.statistics

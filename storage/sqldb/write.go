@@ -178,7 +178,7 @@ func (w *changeWriter) updateStatuses(updated []*record) (others []*record) {
 		}
 	}
 	for _, status := range slices.Sorted(maps.Keys(xidsByStatus)) {
-		text := w.d.statement("UPDATE global_table" + w.d.indexHint("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").timestamp(w.now)
+		text := w.d.statement("UPDATE global_table" + w.d.IndexHint("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").timestamp(w.now)
 		whereIn(w, text.text.String()+" WHERE xid IN ", xidsByStatus[status])
 	}
 	return others
@@ -237,16 +237,7 @@ func (w *changeWriter) writeBranches(c *change) {
 
 // remove deletes the rows with the given primary keys.
 func (w *changeWriter) remove(table, column string, keys []int64) {
-	whereIn(w, w.d.deletePrefix(table, "PRIMARY")+column+" IN ", keys)
-}
-
-// deletePrefix returns the start of a DELETE statement, up to WHERE, with a hint for the given index if the dialect has
-// hints.
-func (d *dialect) deletePrefix(table, index string) string {
-	if hint := d.indexHint(index); hint != "" {
-		return "DELETE FROM " + table + " USING " + table + hint + " WHERE "
-	}
-	return "DELETE FROM " + table + " WHERE "
+	whereIn(w, w.d.DeleteByKey(table, "PRIMARY")+" WHERE "+column+" IN ", keys)
 }
 
 // writeLocks deletes the released row locks, inserts the new locks, and marks the
@@ -264,14 +255,14 @@ func (w *changeWriter) writeLocks(c *change) {
 			add(",").string(resource).add(",").string(table).add(",").string(pk).add(",").number(status).
 			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
-	w.whereInSeparately(w.d.deletePrefix("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockChunks)
+	w.whereInSeparately(w.d.DeleteByKey("lock_table", w.indexes.branch)+" WHERE branch_id IN ", c.unlockChunks)
 	// Delete locks by their owner, not by row key. A Java coordinator may have released a row that Qiao believes to be
 	// locked, and another transaction may hold it now.
-	whereIn(w, w.d.deletePrefix("lock_table", w.indexes.xid)+"xid IN ", c.unlockedXIDs)
-	whereIn(w, w.d.deletePrefix("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockedBranches)
+	whereIn(w, w.d.DeleteByKey("lock_table", w.indexes.xid)+" WHERE xid IN ", c.unlockedXIDs)
+	whereIn(w, w.d.DeleteByKey("lock_table", w.indexes.branch)+" WHERE branch_id IN ", c.unlockedBranches)
 	insert(w, lockColumns, c.newLocks, "", lock)
-	whereIn(w, "UPDATE lock_table"+w.d.indexHint(w.indexes.xid)+" SET status=1 WHERE xid IN ", c.rollbackStarted)
-	w.whereInSeparately("UPDATE lock_table"+w.d.indexHint(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.markChunks)
+	whereIn(w, "UPDATE lock_table"+w.d.IndexHint(w.indexes.xid)+" SET status=1 WHERE xid IN ", c.rollbackStarted)
+	w.whereInSeparately("UPDATE lock_table"+w.d.IndexHint(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.markChunks)
 }
 
 // whereInSeparately is like whereIn, but sends each part of the keys in a separate round trip.
@@ -302,7 +293,7 @@ func (w *changeWriter) deleteFinished(all []finishedTx) {
 			continue
 		}
 		w.remove("qiao_global", "transaction_id", ids)
-		inList(w.begin(w.d.deletePrefix("global_table", "PRIMARY")+"xid IN "), xids).
+		inList(w.begin(w.d.DeleteByKey("global_table", "PRIMARY")+" WHERE xid IN "), xids).
 			add(" AND NOT EXISTS (SELECT 1 FROM branch_table b WHERE b.xid=global_table.xid)")
 		if n := w.flush(); w.err == nil && n != int64(len(xids)) {
 			w.err = fmt.Errorf("%w: one of %d transactions has a branch that was added a moment ago", errRaced, len(xids))

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -62,7 +62,7 @@ type statements interface {
 
 func forDriver(driver, statement string) string {
 	if driver == "pgx" {
-		return placeholder.Number(statement)
+		return ownsql.PostgreSQL.Rebind(statement)
 	}
 	return statement
 }

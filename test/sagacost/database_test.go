@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/testing/slowdb"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
@@ -74,7 +74,7 @@ func (d *database) rebind(statement string) string {
 	if d.driver == "mysql" {
 		return statement
 	}
-	return placeholder.Number(statement)
+	return ownsql.PostgreSQL.Rebind(statement)
 }
 
 func (d *database) exec(statement string, args ...any) {

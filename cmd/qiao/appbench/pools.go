@@ -5,7 +5,7 @@ import (
 	"database/sql"
 	"errors"
 
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // Setup holds the two databases and the workload for one run of the benchmark in one
@@ -74,7 +74,7 @@ func (p Pools) rebind(query string) string {
 	if p.driver != "pgx" {
 		return query
 	}
-	return placeholder.Number(query)
+	return ownsql.PostgreSQL.Rebind(query)
 }
 
 // session is a *sql.DB or a *sql.Tx.

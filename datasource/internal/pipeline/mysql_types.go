@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/lru"
 )
 
 // Type codes of arguments. A MySQL prepared statement remembers the types of its

@@ -2,12 +2,14 @@ package fence
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // This file deletes old records from the fence table. The table has one record for
@@ -71,9 +73,9 @@ func (f *Fence) deleteBatch(ctx context.Context, condition string, args []any) (
 		return 0, nil
 	}
 	records := len(keys) / 2 // a primary key has two values
-	where := strings.TrimSuffix(strings.Repeat("(xid = ? AND branch_id = ?) OR ", records), " OR ")
+	where := ownsql.Repeat("(xid = ? AND branch_id = ?)", " OR ", records)
 	query := f.rebind("DELETE FROM " + f.table + f.whereOnAllShards(where))
-	result, err := f.db.ExecContext(withoutGlobalTx(ctx), query, keys...)
+	result, err := f.pool.ExecContext(withoutGlobalTx(ctx), query, keys...)
 	if err != nil {
 		return 0, err
 	}
@@ -83,20 +85,14 @@ func (f *Fence) deleteBatch(ctx context.Context, condition string, args []any) (
 // selectKeys returns the primary keys of one batch of records that match condition: xid, branch id, xid, …
 func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (keys []any, err error) {
 	query := f.rebind("SELECT xid, branch_id FROM " + f.table + f.whereOnAllShards(condition) + " LIMIT ?")
-	rows, err := f.db.QueryContext(withoutGlobalTx(ctx), query, append(args, cleanBatchSize)...)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	for rows.Next() {
+	err = f.pool.ForEachRow(withoutGlobalTx(ctx), query, append(args, cleanBatchSize), func(rows *sql.Rows) error {
 		var globalXID string
 		var id int64
-		if err := rows.Scan(&globalXID, &id); err != nil {
-			return nil, err
-		}
+		err := rows.Scan(&globalXID, &id)
 		keys = append(keys, globalXID, id)
-	}
-	return keys, rows.Err()
+		return err
+	})
+	return keys, err
 }
 
 // CleanCalls deletes the records of compensable calls (see GuardCall) that were never compensated because their
@@ -135,7 +131,7 @@ func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(c
 // uncompensatedCallsCondition returns the SQL condition for old, uncompensated records of the named compensable calls. Its arguments are
 // the status, the cutoff time and the names.
 func uncompensatedCallsCondition(names []any) string {
-	return "status = ? AND gmt_modified < @ AND action_name IN (" + strings.TrimSuffix(strings.Repeat("?, ", len(names)), ", ") + ")"
+	return "status = ? AND gmt_modified < @ AND action_name IN (" + ownsql.Repeat("?", ", ", len(names)) + ")"
 }
 
 // listUncompensatedXIDs returns the next page of XIDs that have records matching uncompensatedCallsCondition, in
@@ -144,19 +140,13 @@ func (f *Fence) listUncompensatedXIDs(ctx context.Context, cutoff, lastXID strin
 	args := append([]any{lastXID, tried, cutoff}, names...)
 	where := f.whereOnAllShards("xid > ? AND " + uncompensatedCallsCondition(names))
 	query := f.rebind("SELECT DISTINCT xid FROM " + f.table + where + " ORDER BY xid LIMIT ?")
-	rows, err := f.db.QueryContext(withoutGlobalTx(ctx), query, append(args, cleanBatchSize)...)
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-	for rows.Next() {
+	err = f.pool.ForEachRow(withoutGlobalTx(ctx), query, append(args, cleanBatchSize), func(rows *sql.Rows) error {
 		var globalXID string
-		if err := rows.Scan(&globalXID); err != nil {
-			return nil, err
-		}
+		err := rows.Scan(&globalXID)
 		xids = append(xids, globalXID)
-	}
-	return xids, rows.Err()
+		return err
+	})
+	return xids, err
 }
 
 // cleanCallsOf deletes the old records of compensable calls in the transaction globalXID, if ended reports that the
@@ -171,7 +161,7 @@ func (f *Fence) cleanCallsOf(ctx context.Context, globalXID, cutoff string, name
 	}
 	query := f.rebind("DELETE FROM " + f.table + f.whereOnAllShards("xid = ? AND "+uncompensatedCallsCondition(names)))
 	args := append([]any{globalXID, tried, cutoff}, names...)
-	result, err := f.db.ExecContext(withoutGlobalTx(ctx), query, args...)
+	result, err := f.pool.ExecContext(withoutGlobalTx(ctx), query, args...)
 	if err != nil {
 		return 0, err
 	}

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -67,10 +67,8 @@ const timeFormat = "2006-01-02 15:04:05.000"
 // the same local transaction as the action's changes, so that each phase takes effect at most once and in the right
 // order. It is safe for concurrent use.
 type Fence struct {
-	db    *sql.DB
+	pool  *ownsql.Pool
 	table string
-	// postgres selects PostgreSQL's syntax: numbered placeholders, and casts for timestamps.
-	postgres bool
 	// proxyChecked is set by the first try, which checks whether the database is behind a sharding proxy. New cannot
 	// make that check, because it has no context.
 	proxyChecked atomic.Bool
@@ -117,7 +115,7 @@ func New(db *sql.DB, table string) (*Fence, error) {
 	if !tableNamePattern.MatchString(table) {
 		return nil, fmt.Errorf("fence table %q: want a plain name of letters, digits and _, with a schema before a dot at most", table)
 	}
-	return &Fence{db: db, table: table, calls: new(callNames)}, nil
+	return &Fence{pool: &ownsql.Pool{DB: db}, table: table, calls: new(callNames)}, nil
 }
 
 // NewPostgreSQL is like New, for a PostgreSQL database. It works with any driver.
@@ -126,19 +124,19 @@ func NewPostgreSQL(db *sql.DB, table string) (*Fence, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.postgres = true
+	f.pool.Dialect = ownsql.PostgreSQL
 	return f, nil
 }
 
 // rebind converts a statement's placeholders to the database's syntax. In the input, "@" stands for a timestamp and "?"
 // for any other value. A valid table name contains neither character.
 func (f *Fence) rebind(statement string) string {
-	if !f.postgres {
+	if f.pool.Dialect != ownsql.PostgreSQL {
 		return strings.ReplaceAll(statement, "@", "?")
 	}
 	// In some modes, drivers send a string parameter with the type text, which PostgreSQL does not accept as a
 	// timestamp.
-	return placeholder.Number(strings.ReplaceAll(statement, "@", "CAST(CAST(? AS text) AS timestamp)"))
+	return f.pool.Rebind(strings.ReplaceAll(statement, "@", "CAST(CAST(? AS text) AS timestamp)"))
 }
 
 // Try runs fn in a local transaction that also records the branch as tried, and commits it. It returns ErrSuspended
@@ -169,8 +167,8 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) (existing status, err error) {
 	// The first try warns if the database is behind a sharding proxy. PostgreSQL needs no check: its only known
 	// sharding proxy rejects the fence's statements.
-	if !f.postgres && !f.sharded && !f.proxyChecked.Swap(true) {
-		shardproxy.Warn(withoutGlobalTx(ctx), f.db, false /* postgres */, f.table)
+	if f.pool.Dialect != ownsql.PostgreSQL && !f.sharded && !f.proxyChecked.Swap(true) {
+		shardproxy.Warn(withoutGlobalTx(ctx), f.pool.DB, false /* postgres */, f.table)
 	}
 	insertFailed := false
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
@@ -346,9 +344,9 @@ func (f *Fence) readColumn(ctx context.Context, b rm.Branch, column string, dest
 	query := f.rebind("SELECT " + column + " FROM " + f.table + " WHERE " + where)
 	var err error
 	if f.sharded { // only a transaction stays on the connection that beginOnShard has tested
-		err = f.inTx(ctx, b, func(tx *sql.Tx) error { return scanIfFound(tx.QueryRowContext(ctx, query, key...), dest) })
+		err = f.inTx(ctx, b, func(tx *sql.Tx) error { return ignoreNoRows(tx.QueryRowContext(ctx, query, key...).Scan(dest)) })
 	} else {
-		err = scanIfFound(f.db.QueryRowContext(withoutGlobalTx(ctx), query, key...), dest)
+		err = ignoreNoRows(f.pool.ScanRow(withoutGlobalTx(ctx), query, key, dest))
 	}
 	if err != nil {
 		return fmt.Errorf("look at the fence record: %w", withMissingTableAdvice(err))
@@ -356,11 +354,11 @@ func (f *Fence) readColumn(ctx context.Context, b rm.Branch, column string, dest
 	return nil
 }
 
-func scanIfFound(row *sql.Row, dest any) error {
-	if err := row.Scan(dest); !errors.Is(err, sql.ErrNoRows) {
-		return err
+func ignoreNoRows(err error) error {
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil
 	}
-	return nil
+	return err
 }
 
 // inTx runs fn in a local transaction that is outside of the global transaction. It commits if fn returns nil, and
@@ -390,7 +388,7 @@ func (f *Fence) begin(ctx context.Context) (*sql.Tx, error) {
 	if f.sharded {
 		return f.beginOnShard(ctx)
 	}
-	return f.db.BeginTx(ctx, nil)
+	return f.pool.DB.BeginTx(ctx, nil)
 }
 
 // withoutGlobalTx returns a context without the global transaction. The action's cancel undoes the work done under the fence,

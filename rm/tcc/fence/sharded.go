@@ -55,7 +55,7 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 		if !tableNamePattern.MatchString(table) || strings.Contains(table, ".") {
 			return fmt.Errorf("table %q: want a plain name of letters, digits and _, without a schema", table)
 		}
-		placement, err := shardproxy.AranaPlacement(ctx, f.db, table)
+		placement, err := shardproxy.AranaPlacement(ctx, f.pool.DB, table)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 // a new statement on the shard for each execution, and never closes it. The shard would eventually reach its limit, and
 // refuse prepared statements from all programs.
 func (f *Fence) checkInterpolation(ctx context.Context) error {
-	conn, err := f.db.Conn(ctx)
+	conn, err := f.pool.DB.Conn(ctx)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func (f *Fence) Shard(key any) *Fence {
 	if !f.sharded {
 		return f
 	}
-	return &Fence{db: f.db, table: f.table, calls: f.calls, sharded: true, shardKey: key}
+	return &Fence{pool: f.pool, table: f.table, calls: f.calls, sharded: true, shardKey: key}
 }
 
 // whereOnAllShards returns a WHERE clause for a condition that has no shard key. Arana refuses such a condition, so a
@@ -132,7 +132,7 @@ func (f *Fence) beginOnShard(ctx context.Context) (*sql.Tx, error) {
 		return nil, errNoShardKey
 	}
 	for attempt := 1; ; attempt++ {
-		tx, err := f.db.BeginTx(ctx, nil)
+		tx, err := f.pool.DB.BeginTx(ctx, nil)
 		if err != nil {
 			return nil, err
 		}

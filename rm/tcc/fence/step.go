@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -25,10 +26,6 @@ const (
 	stepPrefix = "saga-step/"
 	// compensationSuffix ends the idempotency key that the saga engine gives to a compensation.
 	compensationSuffix = ":undo"
-	// raceAttempts limits how often a call is attempted when it loses races against other calls with the same key.
-	raceAttempts = 10
-	// mysqlDeadlock is MySQL's error number for a deadlock.
-	mysqlDeadlock = 1213
 )
 
 // Step runs the work of a saga step at most once for an idempotency key. It calls fn in a local transaction that also
@@ -130,15 +127,12 @@ func (f *Fence) checkStepName(ctx context.Context, b rm.Branch) error {
 // retryLostRaces calls attempt with fn, and repeats it if it lost a race for the record before fn was called. That
 // happens when two compensations run at once, and on MySQL when two inserts wait for a third that then rolls back.
 func retryLostRaces(ctx context.Context, fn func(context.Context, *sql.Tx) error, attempt func(fn func(*sql.Tx) error) error) error {
-	for attemptNumber := 1; ; attemptNumber++ {
-		fnCalled := false
-		err := attempt(func(tx *sql.Tx) error {
+	fnCalled := false
+	lost := func(err error) bool { return !fnCalled && (errors.Is(err, errConcurrentEnd) || sqlerr.Deadlock(err)) }
+	return ownsql.RetryRaces(ctx, lost, func() error {
+		return attempt(func(tx *sql.Tx) error {
 			fnCalled = true
 			return fn(ctx, tx)
 		})
-		lostRace := errors.Is(err, errConcurrentEnd) || sqlerr.MySQLNumber(err) == mysqlDeadlock
-		if fnCalled || !lostRace || attemptNumber == raceAttempts {
-			return err
-		}
-	}
+	})
 }

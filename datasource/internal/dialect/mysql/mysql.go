@@ -118,6 +118,7 @@ func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, vers
 	d.caps.CountChecks = d.caps.OneTrip
 	if !imitation { // An imitation may accept a setting, and then fail later statements because of it.
 		d.probeTimeLimits(ctx, s)
+		d.probeAutocommit(ctx, s)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // strictMode is the sql_mode of AT's internal sessions. It keeps a 0 in an AUTO_INCREMENT column, and lets dates such
@@ -22,6 +23,16 @@ func (d *Dialect) SessionSetup(synced bool) string {
 		return setup + d.extraSettings + d.syncSettings
 	}
 	return setup + d.extraSettings
+}
+
+// probeAutocommit makes the statements of internal sessions commit by themselves, whatever the server's defaults are.
+func (d *Dialect) probeAutocommit(ctx context.Context, s dialect.Session) {
+	if unusual, _ := dialect.QueryText(ctx, s, "SELECT @@completion_type <> 'NO_CHAIN' OR NOT @@autocommit"); unusual != "1" {
+		return
+	}
+	if _, err := s.Exec(ctx, "SET "+ownsql.MySQLSession); err == nil {
+		d.extraSettings += ", " + ownsql.MySQLSession
+	}
 }
 
 // probeSync finds the settings that make reads wait for the other nodes of a Galera cluster or a replication group.

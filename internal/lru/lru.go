@@ -55,3 +55,15 @@ func (c *Cache[V]) Put(text string, value V) (evicted V, ok bool) {
 	*c = append(*c, Entry[V]{text, value})
 	return evicted, ok
 }
+
+// Shrink evicts the oldest values until the total length of the texts is at most textBytes.
+func (c *Cache[V]) Shrink(textBytes int) (evicted []V) {
+	for _, e := range slices.Backward(*c) {
+		textBytes -= len(e.text)
+		if textBytes < 0 {
+			evicted = append(evicted, e.Value)
+		}
+	}
+	*c = slices.Delete(*c, 0, len(evicted))
+	return evicted
+}
