@@ -172,6 +172,7 @@ kills: ## test recovery from kill -9 of store writers, of sessions with XA branc
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
 	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long
+	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long -release 42cb6fb4
 
 beside: ## run Qiao's and Java's coordinators on the same tables of MariaDB, MySQL and PostgreSQL, and move clients between them under load; BESIDE=5m sets the time for each database (needs Maven)
 	go test -count=1 -timeout 2h -v ./test/javatc -run $(call tests-in,$(BESIDE_FILES)) -move-for $(BESIDE)

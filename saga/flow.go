@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,10 +29,20 @@ type Flow[In, Out any] struct {
 	// an undo began.
 	//
 	// The function is called at least once, in any process that has registered the flow, and is retried until it
-	// returns nil. It may also be called for a signal whose sender got ErrEnded. So it must be idempotent.
+	// returns nil. It may also be called for a signal whose sender got ErrEnded. So it must be idempotent. If a saga's calls
+	// take more than a second, those for other sagas run beside them.
 	//
 	// If OnUnreadSignal is nil, the engine logs a warning, and [Engine.List] shows the signal. Set it before Register.
 	OnUnreadSignal func(ctx context.Context, s UnreadSignal) error
+	// HandBack names the signals, such as "paid", that go to OnUnreadSignal whenever the saga is undone after it has
+	// received them, unless a step with an undo began after them. That includes a function that rejects the payment.
+	//
+	// If HandBack is nil, the engine logs a warning in these cases, and lists the signal in Summary.UncoveredSignals.
+	// Otherwise, the signals that it does not name, such as "cancel", are not reported. Set it before Register.
+	HandBack []string
+	// InheritSignals lets the flow, when it runs nested, receive the signals that are sent to its outermost saga. An inherited
+	// signal is handed back to this flow's OnUnreadSignal. Set it before Register.
+	InheritSignals bool
 	name, version  string
 	fn             func(c *Context, in In) (Out, error)
 }
@@ -62,7 +73,7 @@ func (f *Flow[In, Out]) program() *code.Program {
 		return code.JSON(out)
 	}
 	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Input: reflect.TypeFor[In](), Run: run,
-		OnUnreadSignal: f.OnUnreadSignal}
+		OnUnreadSignal: f.OnUnreadSignal, HandBack: slices.Clone(f.HandBack), InheritSignals: f.InheritSignals}
 }
 
 // Step runs one step of a saga. It calls do at least once, and returns the result

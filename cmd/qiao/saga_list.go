@@ -101,6 +101,7 @@ wait for their saga to start, unless you give --state, --name or --in-doubt.
 	flags.StringVar(&filter.Name, "name", "", "only sagas with this `name`, without the version: order, not order@1")
 	flags.BoolVar(&filter.InDoubt, "in-doubt", false, "only succeeded sagas that have steps in doubt")
 	flags.BoolVar(&filter.UnreadSignals, "unread-signals", false, "only sagas that have unread signals, and show those signals")
+	flags.BoolVar(&filter.UncoveredSignals, "uncovered-signals", false, "only undone sagas that had received signals which no undo covers, and show those signals")
 	flags.IntVar(&limit, "limit", 50, "show at most this `number` of sagas, and of waiting signals")
 	flags.BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
@@ -142,7 +143,7 @@ func readSagaList(ctx context.Context, cfg sagalog.Config, filter sagalog.Filter
 	}
 
 	// An early signal has no saga yet, so it cannot match a state, a name or a step in doubt.
-	filterNeedsSaga := filter.State != "" || filter.Name != "" || filter.InDoubt
+	filterNeedsSaga := filter.State != "" || filter.Name != "" || filter.InDoubt || filter.UncoveredSignals
 	if !filter.UnreadSignals || filterNeedsSaga {
 		return list, nil
 	}
@@ -172,7 +173,7 @@ func (l *sagaList) text(filter sagalog.Filter) string {
 	var out strings.Builder
 	switch {
 	case len(l.Sagas) > 0:
-		printSagas(&out, l.Sagas, filter.UnreadSignals)
+		printSagas(&out, l.Sagas, filter)
 	case strings.Contains(filter.Name, "@"):
 		fmt.Fprintln(&out, "no saga matches; give --name without the version")
 	default:
@@ -190,8 +191,8 @@ func (l *sagaList) text(filter sagalog.Filter) string {
 	return out.String()
 }
 
-// printSagas writes the table of sagas. If withSignals is set, each saga's unread signals follow its row.
-func printSagas(out *strings.Builder, sagas []sagalog.Summary, withSignals bool) {
+// printSagas writes the table of sagas. The signals that the filter asks for follow their saga's row.
+func printSagas(out *strings.Builder, sagas []sagalog.Summary, filter sagalog.Filter) {
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "ID\tNAME\tKEY\tSTATE\tSTARTED\tNOTE")
@@ -207,10 +208,14 @@ func printSagas(out *strings.Builder, sagas []sagalog.Summary, withSignals bool)
 	out.WriteString(rows[0])
 	for i, row := range rows[1:] {
 		out.WriteString(row)
-		if !withSignals {
-			continue
+		var signals []sagalog.Signal
+		if filter.UnreadSignals {
+			signals = sagas[i].UnreadSignals
 		}
-		for _, signal := range sagas[i].UnreadSignals {
+		if filter.UncoveredSignals {
+			signals = append(signals, sagas[i].UncoveredSignals...)
+		}
+		for _, signal := range signals {
 			fmt.Fprintf(out, "    signal %s, sent %s: %s\n", tableCell(signal.Name), signal.Sent.Format(time.DateTime), shortPayload(signal))
 		}
 	}
@@ -233,6 +238,9 @@ func sagaNote(s *sagalog.Summary) string {
 	}
 	if len(s.UnreadSignals) > 0 {
 		parts = append(parts, fmt.Sprintf("unread signals: %d", len(s.UnreadSignals)))
+	}
+	if len(s.UncoveredSignals) > 0 {
+		parts = append(parts, fmt.Sprintf("uncovered signals: %d", len(s.UncoveredSignals)))
 	}
 	return strings.Join(parts, "; ")
 }

@@ -73,6 +73,9 @@ func (s *sagaShop) runOrder(c *saga.Context, outcome string) (string, error) {
 		return "", saga.Halt(errors.New("bank is down"))
 	case "in doubt":
 		_, _ = saga.Step(c, "charge", func(context.Context) (int, error) { return 0, errors.New("timeout") }, nil)
+	case "rejects":
+		_, err := saga.Await[int](c, "paid", 10*time.Minute)
+		return "", errors.Join(err, errors.New("wrong amount"))
 	case "waits":
 		return saga.Await[string](c, "paid", 10*time.Minute)
 	}
@@ -179,6 +182,18 @@ func TestSagaList(t *testing.T) {
 		assert.Contains(t, s.output("list", "--unread-signals", "--limit", "1"), "there are more signals than these 1")
 		assert.Len(t, s.list("--unread-signals", "--key", longKey).EarlySignals, 1)
 		assert.Nil(t, s.list("--unread-signals", "--state", "succeeded").EarlySignals)
+	})
+}
+
+func TestSagaListShowsUncoveredSignals(t *testing.T) {
+	t.Parallel()
+	onEachSagaDatabase(t, 0, func(t *testing.T, s *sagaShop) {
+		s.awaitEnd(s.start("unpaid", "undone"))
+		id := s.start("underpaid", "rejects")
+		require.NoError(t, s.engine.Signal(t.Context(), id, "paid", 70, saga.SignalOptions{}))
+		s.awaitEnd(id)
+		assert.Regexp(t, `NOTE\n`+id+` .*uncovered signals: 1\n    signal paid, sent .*: 70\n$`, s.output("list", "--uncovered-signals"))
+		assert.Empty(t, s.list("--unread-signals").Sagas)
 	})
 }
 

@@ -43,10 +43,6 @@ func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	return payload, err
 }
 
-// keySignal is a key in the logged output of a wait for several signals. Its value is the name of the signal that was
-// received.
-const keySignal = "signal"
-
 // AwaitAny implements saga.AwaitAny.
 func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) {
 	var names []string

@@ -31,7 +31,7 @@ func (r *run) endAfterReturn(ctx context.Context, err error) error {
 	i := r.inst
 	switch {
 	case r.undoing:
-		return r.undo(ctx, nil /* unloggedInstance */)
+		return r.fail(ctx, false /* interrupted */)
 	case err == nil:
 		return r.succeed(ctx)
 	}
@@ -45,7 +45,7 @@ func (r *run) endAfterReturn(ctx context.Context, err error) error {
 		i.Status = machine.Unknown
 		return r.finishUnlessUndone(ctx, r.endBatch())
 	}
-	return r.fail(ctx)
+	return r.fail(ctx, false /* interrupted */)
 }
 
 // undoAfterInterrupt undoes a saga whose function has not returned, for example after a timeout or an undo request.
@@ -70,17 +70,17 @@ func (r *run) undoAfterInterrupt(ctx context.Context) error {
 			return flushErr
 		}
 	}
-	if err := r.markSignalsUnread(ctx); err != nil {
+	return r.fail(ctx, true /* interrupted */)
+}
+
+// fail begins or continues to undo the saga, and ends it. interrupted is true if its function has not returned.
+func (r *run) fail(ctx context.Context, interrupted bool) error {
+	if err := r.handBackSignals(ctx, interrupted); err != nil {
 		return err
 	}
 	if r.undoing {
 		return r.undo(ctx, nil /* unloggedInstance */)
 	}
-	return r.fail(ctx)
-}
-
-// fail marks the saga as failed, undoes its steps, and ends it.
-func (r *run) fail(ctx context.Context) error {
 	i := r.inst
 	i.Status = machine.Failed
 	todo, err := r.commandsToUndo()
@@ -237,6 +237,7 @@ func (r *run) writeEnd(ctx context.Context, b *machine.Batch) error {
 	if err := r.write(ctx, b); err != nil {
 		return err
 	}
+	r.warnOfUncovered()
 	r.e.queueSignalCheck(r.inst, r.program, notice)
 	return nil
 }
@@ -253,7 +254,7 @@ func (r *run) finishUnlessUndone(ctx context.Context, b *machine.Batch) error {
 	r.inst.Ended = time.Time{}
 	r.inst.EndParams = nil
 	r.acceptUndo()
-	return r.fail(ctx)
+	return r.fail(ctx, false /* interrupted */)
 }
 
 // endBatch marks the instance as ended in memory, and returns the batch that logs the end.
@@ -406,6 +407,7 @@ func (r *run) newNestedRun(p *Program, i *machine.Instance, rows []*machine.Row)
 	nested := r.e.newRun(p, i, rows)
 	nested.XID = r.XID
 	nested.Root = r.Root
+	nested.outermost = r.outermost
 	nested.undoRequested = r.undoNested
 	nested.deadline = r.deadline
 	nested.timeout = r.timeout

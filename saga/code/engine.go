@@ -32,20 +32,26 @@ type Engine struct {
 
 	mu       sync.Mutex
 	programs map[string]*Program // by name@version
-	// waiting holds the runs that are waiting for a signal, by instance ID.
-	waiting map[string]listener
+	// waiting holds the runs that are waiting for a signal, by the ID of the saga to which it is sent.
+	waiting map[string][]listener
 	// watchOnce starts the background checks for signals from other processes and for unread signals, at the first
 	// Register.
 	watchOnce sync.Once
 	// signalChecks holds the ended sagas that still have to be checked for unread signals, by ID.
 	signalChecks map[string]signalCheck
+	// handling holds the IDs of the sagas whose OnUnreadSignal is running. Each holds one of handlerSlots.
+	handling     map[string]bool
+	handlerSlots chan struct{}
 	// warnedWaits records the waits that checkDeadline has already warned about, by program and name.
 	warnedWaits sync.Map
 }
 
 // New returns an Engine.
 func New(d *driver.Driver) *Engine {
-	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}, signalChecks: map[string]signalCheck{}}
+	return &Engine{
+		Driver: d, programs: map[string]*Program{}, waiting: map[string][]listener{}, signalChecks: map[string]signalCheck{},
+		handling: map[string]bool{}, handlerSlots: make(chan struct{}, maxHandlers),
+	}
 }
 
 // Program is one version of a saga's function. It is the form of a saga.Flow without type parameters.
@@ -60,6 +66,9 @@ type Program struct {
 	Run func(c *Context, in any) (string, error)
 	// OnUnreadSignal is the handler from saga.Flow.OnUnreadSignal, or nil.
 	OnUnreadSignal func(ctx context.Context, s sagalog.Signal) error
+	// HandBack and InheritSignals are as in saga.Flow.
+	HandBack       []string
+	InheritSignals bool
 	// id is the ID of the program's definition in the store.
 	id string
 }
@@ -72,6 +81,8 @@ func (e *Engine) Register(ctx context.Context, p *Program) error {
 	switch {
 	case p.Name == "" || p.Version == "" || len(p.Key()) > 100 || strings.ContainsAny(p.Key(), "#:"):
 		return fmt.Errorf("saga: register %q, version %q: want a name and a version, 99 bytes at most together, without the characters # and : in them", p.Name, p.Version)
+	case len(p.HandBack) > 0 && p.OnUnreadSignal == nil:
+		return fmt.Errorf("saga: register %s: HandBack needs a handler; set OnUnreadSignal", p.Key())
 	case len(p.Version) > 16:
 		return fmt.Errorf("saga: register %q, version %q: want a version of 16 bytes at most", p.Name, p.Version)
 	case p.Timeout < 0:

@@ -44,7 +44,7 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if err == nil {
 		return log.Instance.ID, e.send(ctx, log.Instance, row, o)
 	}
-	if !errors.Is(err, sagalog.ErrNotFound) {
+	if !errors.Is(err, sagalog.ErrNotFound) || errors.Is(err, sagalog.ErrSimilarKey) {
 		return "", err
 	}
 
@@ -121,7 +121,7 @@ func (e *Engine) moveFromMailbox(i *machine.Instance, early []*machine.Row, writ
 		if errors.Is(err, sagalog.ErrExists) { // The saga already has the signal, so only finish the mailbox's row.
 			err = write(&machine.Batch{Done: []*machine.Row{&moved}})
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, sagalog.ErrNotFound) { // PurgeEarlySignals may have just deleted the signal.
 			return err
 		}
 	}

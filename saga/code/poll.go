@@ -102,7 +102,9 @@ func (e *Engine) awaitedSignals(ids []string) (names []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, id := range ids {
-		names = append(names, e.waiting[id].names...)
+		for _, l := range e.waiting[id] {
+			names = append(names, l.names...)
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)

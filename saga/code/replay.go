@@ -83,3 +83,15 @@ func (r *run) dryRunNested(ctx context.Context, cmd *command) error {
 	}
 	return nil
 }
+
+// CheckHandler returns an error if this engine lacks the handler for a saga's unread signals.
+func (e *Engine) CheckHandler(ctx context.Context, i *machine.Instance, d sagalog.Definition) error {
+	if unread, err := e.Store.Signals(ctx, e.signalAddresses(i)); len(unread) == 0 {
+		return err
+	}
+	p := e.programFor(d)
+	if err := e.checkRegistered(p, i.ID); err != nil || p.OnUnreadSignal != nil {
+		return err
+	}
+	return fmt.Errorf("saga %s: %w: its unread signals still need the OnUnreadSignal of %s", i.ID, driver.ErrChanged, p.Key())
+}

@@ -92,6 +92,10 @@ type run struct {
 	warned map[string]bool
 	// inbox has the signals that were read and not yet delivered, by name, oldest first.
 	inbox map[string][]*machine.Row
+	// outermost is shared by a top-level saga and all its nested sagas.
+	outermost *outermostSaga
+	// uncovered names the received signals that are neither covered nor handed back. They are logged at the saga's end.
+	uncovered []string
 
 	// results receives the outcomes of the steps and nested sagas that are in flight.
 	results chan completion
@@ -111,6 +115,7 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		deadline:    time.Now().Add(p.Timeout),
 		timeout:     p.Timeout,
 		undoing:     i.Compensation != "",
+		outermost:   &outermostSaga{instance: identityOf(i)},
 
 		replayed:   make(chan struct{}),
 		yielded:    make(chan struct{}),
@@ -476,15 +481,13 @@ func (r *run) record(ctx context.Context, end completion) error {
 		r.history.End(row, time.Now(), "")
 	}
 	if len(cmd.awaited) > 1 && end.signal != nil {
-		row.Output.(map[string]any)[keySignal] = end.signal.Name
-	}
-	if r.program.OnUnreadSignal != nil && end.signal != nil {
-		row.Output.(map[string]any)[keySignalRow] = end.signal.ID
+		row.Output.(map[string]any)[history.KeySignal] = end.signal.Name
 	}
 	r.recordDecoding(cmd)
 
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
+		r.recordReceipt(row, s)
 		s.Status = machine.Succeeded
 		s.Ended = row.Ended
 		rows = append(rows, s)

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -32,6 +34,8 @@ type signalCheck struct {
 	notice machine.Notice
 	// notBefore delays the check after a failure.
 	notBefore time.Time
+	// returned counts the calls of the handler that have returned. startHandler sets it.
+	returned *atomic.Int64
 }
 
 // checkInterval is the interval between rounds of checks. It must differ from the intervals of the other polls, because
@@ -41,39 +45,12 @@ const checkInterval = 900 * time.Millisecond
 // handlerRetryDelay is the pause before a handler that has failed is called again.
 const handlerRetryDelay = 5 * time.Second
 
-// keySignalRow is a key in the logged output of a wait. Its value is the row ID of the received signal, for
-// markSignalsUnread. It is written only if the program has an OnUnreadSignal handler.
-const keySignalRow = "signalRow"
-
-// markSignalsUnread marks signals as unread again when a saga is interrupted before it could act on them. For example, it has
-// received a payment, but is cancelled before the step whose undo would refund that payment has begun.
-func (r *run) markSignalsUnread(ctx context.Context) error {
-	ids := map[string]bool{}
-	// Uncovered returns the waits after which no step with an undo has begun.
-	for _, wait := range r.history.Uncovered() {
-		if id, ok := mapEntry[string](wait.Output, keySignalRow); ok {
-			ids[id] = true
-		}
-	}
-	if len(ids) == 0 {
-		return nil
-	}
-	log, _, err := r.Log().Load(ctx, r.inst.ID)
-	if err != nil {
-		return err
-	}
-	signals := slices.DeleteFunc(log.Rows, func(row *machine.Row) bool { return !ids[row.ID] || row.Status != machine.Succeeded })
-	for _, s := range signals {
-		reopen(s)
-	}
-	// The same batch logs that the saga is being undone, so that no later run goes forward with these signals.
-	if !r.undoing {
-		r.inst.Status = machine.Failed
-		r.inst.Compensation = machine.Running
-		r.undoing = true
-	}
-	return r.write(ctx, &machine.Batch{Again: signals, Note: r.inst})
-}
+// Handlers run one at a time, because programs may rely on that. But a call that exceeds slowHandler continues in the
+// background, and up to maxHandlers can run in this way.
+const (
+	slowHandler = time.Second
+	maxHandlers = 64
+)
 
 // CheckSignals queues a check for the unread signals of an ended saga. The driver calls it for an overdue notice, for
 // example when the node that ended the saga has died.
@@ -98,7 +75,7 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 func (e *Engine) queueSignalCheck(i *machine.Instance, p *Program, notice machine.Notice) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.signalChecks[i.ID] = signalCheck{instance: &machine.Instance{ID: i.ID, Tenant: i.Tenant, BusinessKey: i.BusinessKey}, program: p, notice: notice}
+	e.signalChecks[i.ID] = signalCheck{instance: identityOf(i), program: p, notice: notice}
 }
 
 // watchEnded starts the background loop that runs the queued checks until the engine closes.
@@ -124,8 +101,8 @@ func (e *Engine) ReportUnread(ctx context.Context) {
 func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 	e.mu.Lock()
 	checks := slices.Collect(maps.Values(e.signalChecks))
+	checks = slices.DeleteFunc(checks, func(c signalCheck) bool { return !due(c) || e.handling[c.instance.ID] })
 	e.mu.Unlock()
-	checks = slices.DeleteFunc(checks, func(c signalCheck) bool { return !due(c) })
 	slices.SortFunc(checks, func(a, b signalCheck) int { return strings.Compare(a.instance.ID, b.instance.ID) })
 	for chunk := range slices.Chunk(checks, pollChunk) {
 		unread, err := e.readUnread(ctx, chunk)
@@ -137,9 +114,36 @@ func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 			for _, address := range e.signalAddresses(c.instance) {
 				signals = append(signals, unread[address]...)
 			}
-			handleErr := e.handleUnread(ctx, c, signals)
-			e.finishCheck(ctx, c, handleErr)
+			if len(signals) > 0 && c.program.OnUnreadSignal != nil {
+				e.startHandler(ctx, c, signals)
+			} else {
+				e.finishCheck(ctx, c, e.handleUnread(ctx, c, signals))
+			}
 		}
+	}
+}
+
+// startHandler handles a saga's signals, and waits for the result until one call takes longer than slowHandler.
+func (e *Engine) startHandler(ctx context.Context, c signalCheck, signals []*machine.Row) {
+	select {
+	case e.handlerSlots <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
+	e.mu.Lock()
+	e.handling[c.instance.ID] = true
+	e.mu.Unlock()
+	c.returned = new(atomic.Int64)
+	running, finished := context.WithCancel(ctx)
+	defer finished()
+	e.UntilClosing(ctx, func(ctx context.Context) {
+		defer finished()
+		e.finishCheck(ctx, c, e.handleUnread(ctx, c, signals))
+		<-e.handlerSlots
+	})
+	for seen := int64(-1); seen != c.returned.Load() && running.Err() == nil; {
+		seen = c.returned.Load()
+		driver.Sleep(running, slowHandler)
 	}
 }
 
@@ -170,6 +174,10 @@ func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	delete(e.handling, c.instance.ID)
+	if e.signalChecks[c.instance.ID].notice != c.notice { // The saga has ended again, and needs another check.
+		return
+	}
 	if err != nil {
 		c.notBefore = time.Now().Add(handlerRetryDelay)
 		e.signalChecks[c.instance.ID] = c
@@ -214,12 +222,22 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 
 // callHandler gives one signal to the handler, and then marks it as skipped, so that it is neither handled nor listed again.
 func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
+	defer c.returned.Add(1)
+	signal := sagalog.SignalOf(s, c.instance)
+	if c.program.InheritSignals {
+		key, err := history.Tree{Load: func(id string) (*machine.Log, error) { return e.Store.Load(ctx, id) }}.BusinessKey(c.instance)
+		if err != nil {
+			return err
+		}
+		signal.BusinessKey = key
+	}
 	callCtx, cancel := context.WithTimeout(xid.NewContext(sqlctx.Callback(ctx), ""), e.InvokeTimeout) // explicitly outside of any global transaction
 	defer cancel()
+	defer e.WatchCall(callCtx, c.instance.ID, "OnUnreadSignal")()
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {
 		return e.Protect(c.instance.ID, "OnUnreadSignal", func() error {
-			return c.program.OnUnreadSignal(callCtx, sagalog.SignalOf(s, c.instance))
+			return c.program.OnUnreadSignal(callCtx, signal)
 		})
 	})
 	if err := <-result; err != nil {

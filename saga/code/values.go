@@ -155,7 +155,7 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 // checkLogged checks the result of a command that ended in an earlier run.
 func (r *run) checkLogged(cmd *command) error {
 	row := cmd.row
-	if name, ok := mapEntry[string](row.Output, keySignal); ok && !cmd.chooseSignal(name) {
+	if name, ok := mapEntry[string](row.Output, history.KeySignal); ok && !cmd.chooseSignal(name) {
 		return r.changedAt(cmd.place, "%v has received the signal %q, which it does not wait for now", cmd.place, name)
 	}
 	wasUnreadable, _ := mapEntry[bool](row.Output, keyUnreadable)

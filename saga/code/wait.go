@@ -52,7 +52,9 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 
 	switch {
 	case receiver != nil:
-		r.inbox[signal.Name] = r.inbox[signal.Name][1:]
+		if taken, err := r.takeSignal(ctx, signal); !taken {
+			return end, 0, err
+		}
 		text, _ := signal.Input.(string)
 		return completion{command: receiver, value: text, status: machine.Succeeded, signal: signal}, 0, r.checkPending(receiver, signal)
 	case earliest == nil:
@@ -62,6 +64,7 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 	}
 	end = completion{command: earliest, value: "null", status: machine.Succeeded}
 	if len(earliest.awaited) > 0 { // An expired timer succeeds, but an expired wait fails.
+		r.warnIfNotInherited(ctx, earliest)
 		end.status = machine.Failed
 		end.failure = &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
 	}
@@ -90,14 +93,17 @@ func cameAfter(signal *machine.Row, cmd *command) bool {
 	return sent.After(cmd.due) && sent.After(cmd.row.Started)
 }
 
-// missingSignals returns the names of the signals that the run waits for and does not have in its inbox.
-func (r *run) missingSignals() (names []string) {
+func (cmd *command) signalNames() (names []string) {
+	for _, awaited := range cmd.awaited {
+		names = append(names, awaited.name)
+	}
+	return names
+}
+
+// awaitedSignals returns the sorted names of the signals that the run waits for.
+func (r *run) awaitedSignals() (names []string) {
 	for _, cmd := range r.openCommands {
-		for _, awaited := range cmd.awaited {
-			if len(r.inbox[awaited.name]) == 0 {
-				names = append(names, awaited.name)
-			}
-		}
+		names = append(names, cmd.signalNames()...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -107,20 +113,26 @@ func (r *run) missingSignals() (names []string) {
 // sent by business key before the saga started are in its mailbox. They are moved to
 // the saga first, and then read again.
 func (r *run) fillInbox(ctx context.Context) error {
-	names := r.missingSignals()
+	names := slices.DeleteFunc(r.awaitedSignals(), func(name string) bool { return len(r.inbox[name]) > 0 })
 	if len(names) == 0 {
 		return nil
 	}
-	rows, err := r.Log().SignalsOf(ctx, r.e.signalAddresses(r.inst), names)
-	if early := mailboxSignals(r.inst, rows); len(early) > 0 {
-		if err := r.e.moveFromMailbox(r.inst, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
+	sources := r.signalSources()
+	var addresses []string
+	for _, i := range sources {
+		addresses = append(addresses, r.e.signalAddresses(i)...)
+	}
+	rows, err := r.Log().SignalsOf(ctx, addresses, names)
+	owner := sources[len(sources)-1]
+	if early := mailboxSignals(owner, mailboxSignals(r.inst, rows)); len(early) > 0 {
+		if err := r.e.moveFromMailbox(owner, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
 			return err
 		}
 		return r.fillInbox(ctx)
 	}
 	seen := map[string]bool{}
 	for _, row := range rows { // The store may return extra rows, because MySQL compares names without regard to case.
-		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] {
+		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] && !r.outermost.isClaimed(row) {
 			r.inbox[row.Name] = append(r.inbox[row.Name], row)
 			seen[row.ID] = true
 		}
@@ -139,8 +151,10 @@ type listener struct {
 func (e *Engine) notify(id, name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if l := e.waiting[id]; slices.Contains(l.names, name) {
-		l.notify()
+	for _, l := range e.waiting[id] {
+		if slices.Contains(l.names, name) {
+			l.notify()
+		}
 	}
 }
 
@@ -149,9 +163,10 @@ func (e *Engine) notify(id, name string) {
 func (e *Engine) Wake(id string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	l, waits := e.waiting[id]
-	l.notify()
-	return waits
+	for _, l := range e.waiting[id] {
+		l.notify()
+	}
+	return len(e.waiting[id]) > 0
 }
 
 func (l listener) notify() {
@@ -164,21 +179,29 @@ func (l listener) notify() {
 // listen registers the run as waiting for signals, and returns the channel on which notify wakes it. It returns nil if
 // the run waits for no signal.
 func (r *run) listen() chan struct{} {
-	names := r.missingSignals()
+	names := r.awaitedSignals()
 	if len(names) == 0 {
 		return nil
 	}
 	wake := make(chan struct{}, 1)
 	r.e.mu.Lock()
 	defer r.e.mu.Unlock()
-	r.e.waiting[r.inst.ID] = listener{names, wake}
+	for _, i := range r.signalSources() {
+		r.e.waiting[i.ID] = append(r.e.waiting[i.ID], listener{names, wake})
+	}
 	return wake
 }
 
 func (r *run) unlisten(wake chan struct{}) {
-	if wake != nil {
-		r.e.mu.Lock()
-		defer r.e.mu.Unlock()
-		delete(r.e.waiting, r.inst.ID)
+	if wake == nil {
+		return
+	}
+	r.e.mu.Lock()
+	defer r.e.mu.Unlock()
+	for _, i := range r.signalSources() {
+		r.e.waiting[i.ID] = slices.DeleteFunc(r.e.waiting[i.ID], func(l listener) bool { return l.wake == wake })
+		if len(r.e.waiting[i.ID]) == 0 {
+			delete(r.e.waiting, i.ID)
+		}
 	}
 }

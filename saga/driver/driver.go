@@ -220,9 +220,8 @@ func (d *Driver) Background(f func()) {
 	}
 }
 
-// Every calls f periodically in the background, until f returns false or the driver begins to close. Each call has a
-// timeout of maxRound.
-func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx context.Context) bool) {
+// UntilClosing is like Background. The context of f has the values of ctx, and ends when the driver begins to close.
+func (d *Driver) UntilClosing(ctx context.Context, f func(context.Context)) {
 	d.Background(func() {
 		ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 		defer stop()
@@ -233,6 +232,14 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 			case <-ctx.Done():
 			}
 		}()
+		f(ctx)
+	})
+}
+
+// Every calls f periodically in the background, until f returns false or the driver begins to close. Each call has a
+// timeout of maxRound.
+func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx context.Context) bool) {
+	d.UntilClosing(ctx, func(ctx context.Context) {
 		for Sleep(ctx, interval) {
 			pause.Point(ctx, interval)
 			round, cancel := context.WithTimeout(ctx, maxRound)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"time"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
@@ -39,6 +40,27 @@ func (d *Driver) Protect(id, description string, run func() error) (err error) {
 	return run()
 }
 
+// returnGrace is how long application code may take to return after its context has ended.
+const returnGrace = 5 * time.Second
+
+// WatchCall logs a warning if application code outlives ctx. Call done when the code has returned.
+func (d *Driver) WatchCall(ctx context.Context, id, description string) (done func()) {
+	returned := make(chan struct{})
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-returned:
+		case <-d.closingCh:
+		case <-time.After(returnGrace):
+			d.Logger.Warn("saga: code of the application still runs although its context has ended, and its saga waits for it; "+
+				"pass the context to its calls", "saga", id, "code", description, "cause", context.Cause(ctx))
+		}
+	})
+	return func() {
+		stop()
+		close(returned)
+	}
+}
+
 // Guard calls run, which is the application code of a step or compensation. The context of run carries the Call and the
 // XID, and has a timeout of Config.InvokeTimeout. A panic becomes an error, as in Protect.
 func (t Transaction) Guard(ctx context.Context, c Call, description string, run func(ctx context.Context) error) error {
@@ -53,6 +75,7 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 	c.XID = t.XID
 	ctx, cancel := context.WithTimeout(context.WithValue(sqlctx.Callback(ctx), callKey{}, c), t.InvokeTimeout)
 	defer cancel()
+	defer t.WatchCall(ctx, c.Instance, description)()
 	if t.XID != "" {
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
 	} else if xid.Owner(ctx) == "" {

@@ -339,24 +339,10 @@ func (h *History) InDoubt() []*machine.Row {
 // whose undo would refund that payment.
 //
 // A wait is covered if a step with an undo began after the wait ended. A step in a parallel branch does not count, and
-// neither does a step that has certainly done nothing.
+// neither does a step that has certainly done nothing. A nested saga counts as such a step; Tree.Uncovered looks inside it.
 func (h *History) Uncovered() (waits []*machine.Row) {
-	var laterUndoableSteps []*machine.Row
-	for _, r := range slices.Backward(h.rows) {
-		switch {
-		case r.IsCompensation():
-		case r.ForUpdate && r.Status != machine.Failed: // ForUpdate marks a step that has an undo.
-			laterUndoableSteps = append(laterUndoableSteps, r)
-		case Kind(r.Type) == Wait && r.Status == machine.Succeeded:
-			covers := func(step *machine.Row) bool {
-				return Begun(step) > outputInt(r, keyEndSeq) && !inParallelBranches(r.ServiceMethod, step.ServiceMethod)
-			}
-			if !slices.ContainsFunc(laterUndoableSteps, covers) {
-				waits = append(waits, r)
-			}
-		}
-	}
-	return waits
+	steps := slices.DeleteFunc(slices.Clone(h.rows), func(r *machine.Row) bool { return !hasUndoToRun(r) })
+	return withoutCovered(receipts(h.rows), steps)
 }
 
 // inParallelBranches reports whether two paths lie in different branches of one group. The parts of a path alternate between the

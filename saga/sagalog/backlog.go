@@ -6,17 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
 // This file counts unfinished work in the saga log, for metrics and tools.
-//
-// A node is a process that runs sagas. It holds a lease in the table qiao_saga_node,
-// and each of its sagas has an owner row in qiao_saga_owner that names the node. A
-// node releases a saga that it cannot run, by passing it to a placeholder node whose
-// lease has expired. A notice is a request for work that is stored in the log, such
-// as "undo this saga" or "report this saga's end to the coordinator". In the
-// queries, {p} stands for the table prefix.
 
 // Backlog counts the work in a saga log that is waiting for an engine. Each time field is zero if the corresponding
 // count is zero.
@@ -154,9 +148,9 @@ func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err
 		names = append(names, n.node)
 	}
 	for chunk := range slices.Chunk(names, purgeChunkSize) {
-		in, args := inList(chunk)
-		query := "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
-			"WHERE o.node IN " + in + " AND i.is_running = ? GROUP BY o.node"
+		in, args := ownsql.InList(chunk)
+		query := "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o" + s.joinInstances() +
+			" WHERE o.node IN " + in + " AND i.is_running = ? GROUP BY o.node"
 		err := s.forEachRow(ctx, query, append(args, true), func(r *record) error {
 			count += int(r.number("sagas"))
 			if at := lastAliveByNode[r.text("node")]; since.IsZero() || at.Before(since) {

@@ -13,10 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file translates a machine.Batch, one atomic write of a saga, into changes of
-// the saga log's SQL tables. Each saga (instance) has a row in state_machine_inst,
-// and each run of one of its steps has a row in state_inst. A running top-level saga
-// also has an owner row, which names the node (process) that runs it.
+// This file translates a machine.Batch, one atomic write of a saga, into changes of the log's tables.
 //
 // For example, the batch that ends "reserve stock" and begins "charge card" becomes
 // one UPDATE and one INSERT in state_inst, on the condition that no other process

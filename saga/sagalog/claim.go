@@ -11,14 +11,8 @@ import (
 	"time"
 )
 
-// This file shares out the sagas that other nodes have released.
-//
-// A node is a process that runs sagas, such as one replica of an order service. Each
-// running saga has a row in qiao_saga_owner that names its node. A node releases a
-// saga when it gives the saga up for other nodes to run. The saga then belongs to
-// the node's placeholder, a dummy node whose lease has expired (see release.go).
-// Another node claims the saga by changing its owner row. Every node searches for
-// such sagas regularly, in Adopt.
+// This file shares out the sagas that other nodes have released (see release.go). A node claims such a saga by changing
+// its owner row, in Adopt.
 //
 // When a replica shuts down, the other replicas notice its released sagas at
 // different moments. If the first replica took them all, a rolling deployment would
@@ -96,8 +90,8 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 // omits the sagas for which this node lacks the code, and the sagas that it has
 // refused before.
 func (s *SQL) releasedByOthers(ctx context.Context) (released []releasedSaga, err error) {
-	const query = "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node " +
-		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node" + likePlaceholder
+	query := "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON " + s.equal("o.node", "n.node") +
+		s.joinInstances() + " WHERE i.is_running = ? AND n.node <> ? AND n.node" + likePlaceholder
 	err = s.forEachRow(ctx, query, []any{true, s.placeholder()}, func(r *record) error {
 		released = append(released, releasedSaga{
 			id:          r.text("id"),
@@ -155,8 +149,8 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 	loads := map[string]int{}
 	releasing := map[string]bool{}
 	now := time.Now()
-	const query = "SELECT n.node, n.epoch, n.alive_until, COUNT(o.node) AS sagas FROM qiao_saga_node n LEFT JOIN qiao_saga_owner o ON o.node = n.node " +
-		"WHERE n.alive_until > ? GROUP BY n.node, n.epoch, n.alive_until"
+	query := "SELECT n.node, n.epoch, n.alive_until, COUNT(o.node) AS sagas FROM qiao_saga_node n LEFT JOIN qiao_saga_owner o ON " + s.equal("o.node", "n.node") +
+		" WHERE n.alive_until > ? GROUP BY n.node, n.epoch, n.alive_until"
 	err := s.forEachRow(ctx, query, []any{now.Add(-s.cfg.Lease).UnixMilli()}, func(r *record) error {
 		node := r.text("node")
 		if strings.HasPrefix(node, placeholderPrefix) {

@@ -5,16 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
-// This file defines the checks that guard each write to the saga log.
-//
-// A request is one caller's write, and a group is the requests that share one
-// transaction. An instance is one saga, and a node is one process that runs sagas.
-// For example, before a node logs the step "charge card", it checks three
-// conditions. No other process has restarted the saga, nobody has asked to undo it,
-// and the node's row still has this process's epoch. The epoch is a fencing token,
-// which changes when another process replaces the node or takes over its sagas.
+// This file defines the checks that guard each write. For example, before a node logs the step "charge card", it checks
+// that no other process has restarted the saga, that nobody has asked to undo it, and that its epoch is unchanged.
 
 // condition is a precondition of a write: the row with the given key must exist, or must not exist, depending on the
 // kind. A request is written only if all of its conditions hold. The table conditionRules describes each kind.
@@ -90,14 +86,17 @@ func (c condition) refusal() error {
 	return fmt.Errorf("saga log: %s %v: %w", r.subject, c.key[0], r.refusal)
 }
 
-// conditionsOf returns the conditions that a transaction must check for a group of requests, ending with the check of
+// conditionsOf returns the distinct conditions that a transaction must check for a group of requests, ending with the check of
 // the node's epoch. The conditions are sorted by kind and key, so that concurrent transactions lock instances in the
 // same order.
 func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 	var all []condition
+	seen := map[exclusiveKey]bool{}
 	for _, r := range group {
 		for _, c := range r.conditions {
-			if !conditionRules[c.kind].enforcedByIndex {
+			id := exclusiveKey{c.kind, c.key[0], c.key[len(c.key)-1]}
+			if !conditionRules[c.kind].enforcedByIndex && !seen[id] {
+				seen[id] = true
 				all = append(all, c)
 			}
 		}
@@ -138,21 +137,28 @@ func splitIntoStages(conditions []condition) [][]condition {
 func (s *SQL) lockClause(kind conditionKind, ifLocked string) string {
 	switch kind {
 	case instanceUnchanged, instanceRunning:
-		return s.forUpdate() + ifLocked
+		return s.dialect.ForUpdate() + ifLocked
 	case nodeInEpoch:
-		return s.forShare()
+		return s.dialect.ForShare()
 	}
 	return ""
 }
 
-// predicate returns the SQL expression that is true if a condition of the kind holds.
-func predicate(kind conditionKind, lockClause string) string {
+// predicate returns the SQL expression that is true if n different conditions of the kind hold. Only on MySQL may n exceed 1.
+func predicate(kind conditionKind, n int, lockClause string) string {
 	r := conditionRules[kind]
-	text := "EXISTS (SELECT 1 FROM " + r.table + " WHERE " + equalities(r.key, " AND ") + lockClause + ")"
-	if !r.mustExist {
-		return "NOT " + text
+	from := r.table
+	if n > 1 {
+		from += mysql.IndexHint(ownsql.Primary)
 	}
-	return text
+	from += " WHERE " + ownsql.Repeat(equalities(r.key, " AND "), " OR ", n) + lockClause
+	switch {
+	case !r.mustExist:
+		return "NOT EXISTS (SELECT 1 FROM " + from + ")"
+	case n > 1:
+		return fmt.Sprintf("(SELECT COUNT(*) FROM %s) = %d", from, n)
+	}
+	return "EXISTS (SELECT 1 FROM " + from + ")"
 }
 
 // maxConditions limits the number of conditions in one statement, because SQLite limits the depth of an expression.
@@ -162,9 +168,19 @@ const maxConditions = 400
 func (s *SQL) conjunction(conditions []condition, ifLocked string) statement {
 	var predicates []string
 	var args []any
-	for _, c := range conditions {
-		predicates = append(predicates, predicate(c.kind, s.lockClause(c.kind, ifLocked)))
-		args = append(args, c.key...)
+	for len(conditions) > 0 {
+		kind := conditions[0].kind
+		n := 1
+		// MySQL needs much memory for each subquery, so conditions of one kind share one if it can use the primary key.
+		combines := s.dialect == mysql && s.traits.standard && kind != shortKeyIsNew
+		for combines && n < len(conditions) && conditions[n].kind == kind {
+			n++
+		}
+		predicates = append(predicates, predicate(kind, n, s.lockClause(kind, ifLocked)))
+		for _, c := range conditions[:n] {
+			args = append(args, c.key...)
+		}
+		conditions = conditions[n:]
 	}
 	return statement{strings.Join(predicates, " AND "), args}
 }

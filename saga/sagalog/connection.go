@@ -9,49 +9,29 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// This file sends writes to the saga log's database.
-//
-// A request is one caller's write: some row changes, and the conditions under which
-// they may be made, such as "no other process has restarted this saga". The
-// dispatcher combines concurrent requests into a group, which is written completely
-// or not at all. A write is refused if a condition does not hold or a key is a
+// This file sends groups and heartbeats to the database. A group is refused if a condition does not hold or a key is a
 // duplicate.
-//
-// A node is one process that runs sagas. Its row in qiao_saga_node holds its lease,
-// which heartbeats renew, and its epoch, a fencing token that changes when another
-// process takes over. Every group locks that row and checks the epoch.
 
 // connection is a database connection that writes groups of requests and heartbeats, with a cache of prepared
 // statements. It connects on first use, and reconnects after a failure. Only one goroutine may use it at a time.
 type connection struct {
 	store *SQL
 	// conn is nil before the first use, and after a failure.
-	conn *sql.Conn
-	// prepared is an LRU cache of statements. The most recently used statement is last.
-	prepared []preparedStatement
+	conn     *sql.Conn
+	prepared ownsql.Statements
 	lastUsed time.Time
 }
-
-type preparedStatement struct {
-	text string
-	*sql.Stmt
-}
-
-// maxPrepared limits the number of prepared statements per connection, because MySQL has a server-wide limit on them.
-const maxPrepared = 48
 
 func (s *SQL) newConnection() *connection { return &connection{store: s} }
 
 // drop closes the database connection instead of returning it to the pool. The next use of c opens a new one.
 func (c *connection) drop() {
-	for _, p := range c.prepared {
-		_ = p.Close()
-	}
-	c.prepared = nil
+	c.prepared.Close()
 	if c.conn != nil {
 		discard(c.conn)
 		_ = c.conn.Close()
@@ -67,6 +47,10 @@ func (c *connection) connect(ctx context.Context) error {
 	if c.conn != nil {
 		return nil
 	}
+	mayBeInTx, err := c.store.pool.NeedsTransactions(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNoConnection, err)
+	}
 	conn, err := c.store.session.connect(ctx, c.store.cfg.DB)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoConnection, err)
@@ -78,6 +62,9 @@ func (c *connection) connect(ctx context.Context) error {
 	}
 	// Without strict mode, MySQL silently truncates a value that is too long.
 	_, err = conn.ExecContext(sqlctx.Bookkeeping(ctx), "SET SESSION sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')")
+	if err == nil && mayBeInTx { // A single-statement write would join the transaction that the application's last commit has chained.
+		_, err = conn.ExecContext(sqlctx.Bookkeeping(ctx), "COMMIT")
+	}
 	if err != nil {
 		c.drop()
 		return fmt.Errorf("%w: %w", errNoConnection, err)
@@ -141,7 +128,11 @@ func (c *connection) write(ctx context.Context, group []request, epoch int64, mo
 		if err := c.pingIfIdle(ctx, group); err != nil {
 			return err
 		}
-		return c.sendPacked(ctx, st)
+		err := c.sendPacked(ctx, st)
+		if sqlerr.Rejected(err) && !isRefusal(err) && !sqlerr.LockTimeout(err) { // The server may accept ordinary statements.
+			return c.transact(ctx, group, epoch, stepwise)
+		}
+		return err
 	})
 	s.noteOutcome(err)
 	return err
@@ -176,10 +167,11 @@ func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
 func (c *connection) sendPacked(ctx context.Context, st statement) error {
 	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
-	prepared, err := c.prepare(ctx, st.text)
+	prepared, release, err := c.prepare(ctx, st.text)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotBegun, err)
 	}
+	defer release()
 	holds := true
 	if c.store.dialect == postgresql {
 		err = prepared.QueryRowContext(ctx, st.args...).Scan(&holds)
@@ -192,7 +184,7 @@ func (c *connection) sendPacked(ctx context.Context, st statement) error {
 	switch {
 	case err == nil && !holds, sqlerr.MySQLNumber(err) == mysqlNullRefused:
 		return errCondition
-	case err == nil, certainlyFailed(err):
+	case err == nil, sqlerr.Rejected(err):
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrUnanswered, err)
@@ -280,19 +272,28 @@ func (c *connection) diagnose(ctx context.Context, group []request) (refusals []
 		remaining = remaining[len(chunk):]
 		columns := []string{"COALESCE((SELECT epoch FROM qiao_saga_node WHERE node = ?), 0)"}
 		args := []any{c.store.cfg.Node}
-		holds := make([]bool, len(chunk))
+		holds, sameKey := make([]bool, len(chunk)), make([]bool, len(chunk))
 		into := []any{&epoch}
 		for n, o := range chunk {
-			columns = append(columns, predicate(o.kind, "" /* lockClause */))
+			columns = append(columns, predicate(o.kind, 1, "" /* lockClause */))
 			args = append(args, o.key...)
 			into = append(into, &holds[n])
+			if o.kind == keyIsNew || o.kind == shortKeyIsNew {
+				columns = append(columns, c.store.exactKeyExists())
+				args = append(append(args, o.key...), o.key...)
+				into = append(into, &sameKey[n])
+			}
 		}
 		query := statement{"SELECT " + strings.Join(columns, ", "), args}
 		if err := c.withConnection(ctx, func() error { return c.scanRow(ctx, query, into...) }); err != nil {
 			return nil, 0, err
 		}
 		for n, o := range chunk {
-			if !holds[n] && refusals[o.request] == nil {
+			switch {
+			case holds[n] || refusals[o.request] != nil:
+			case sameKey[n]:
+				refusals[o.request] = sameKeyError{o.refusal()}
+			default:
 				refusals[o.request] = o.refusal()
 			}
 		}
@@ -316,10 +317,11 @@ func (c *connection) withStatementTimeout(ctx context.Context) (context.Context,
 func (c *connection) exec(ctx context.Context, st statement) (sql.Result, error) {
 	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
-	prepared, err := c.prepare(ctx, st.text)
+	prepared, release, err := c.prepare(ctx, st.text)
 	if err != nil {
 		return nil, err
 	}
+	defer release()
 	return prepared.ExecContext(ctx, st.args...)
 }
 
@@ -327,10 +329,11 @@ func (c *connection) exec(ctx context.Context, st statement) (sql.Result, error)
 func (c *connection) scanRow(ctx context.Context, st statement, into ...any) error {
 	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
-	prepared, err := c.prepare(ctx, st.text)
+	prepared, release, err := c.prepare(ctx, st.text)
 	if err != nil {
 		return err
 	}
+	defer release()
 	return prepared.QueryRowContext(ctx, st.args...).Scan(into...)
 }
 
@@ -357,24 +360,11 @@ func (u unpreparedStatement) QueryRowContext(ctx context.Context, args ...any) *
 // prepare returns a runner for a statement, using the connection's cache of prepared statements. On PostgreSQL it
 // prepares nothing. The pgx driver has its own cache, and users disable that cache behind a connection pooler that does
 // not support prepared statements.
-func (c *connection) prepare(ctx context.Context, text string) (statementRunner, error) {
+func (c *connection) prepare(ctx context.Context, text string) (_ statementRunner, release func(), _ error) {
+	text = c.store.rewriteSQL(text)
 	if c.store.dialect == postgresql {
-		return unpreparedStatement{c.conn, c.store.rewriteSQL(text)}, nil
+		return unpreparedStatement{c.conn, text}, func() {}, nil
 	}
-	for n, p := range slices.Backward(c.prepared) {
-		if p.text == text {
-			c.prepared = append(slices.Delete(c.prepared, n, n+1), p)
-			return p.Stmt, nil
-		}
-	}
-	if len(c.prepared) == maxPrepared {
-		_ = c.prepared[0].Close()
-		c.prepared = slices.Delete(c.prepared, 0, 1)
-	}
-	st, err := c.conn.PrepareContext(ctx, c.store.rewriteSQL(text))
-	if err != nil {
-		return nil, err
-	}
-	c.prepared = append(c.prepared, preparedStatement{text, st})
-	return st, nil
+	stmt, err := c.prepared.Take(ctx, c.conn, text)
+	return stmt, func() { c.prepared.Put(text, stmt) }, err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	schema "github.com/qiao-tx/qiao/script/client/saga/db"
 	"github.com/qiao-tx/qiao/script/ddl"
 )
@@ -39,7 +40,7 @@ func CreateTables(ctx context.Context, db *sql.DB) error {
 }
 
 // dialectOf detects the kind of database by querying its version.
-func dialectOf(ctx context.Context, db *sql.DB) (dialect, error) {
+func dialectOf(ctx context.Context, db *sql.DB) (ownsql.Dialect, error) {
 	var version string
 	if db.QueryRowContext(ctx, "SELECT sqlite_version()").Scan(&version) == nil {
 		return sqlite, nil

@@ -6,21 +6,14 @@ import (
 	"time"
 )
 
-// This file schedules the writes of one process (a node) to the saga log.
-//
-// Each caller's write is a request with row changes and conditions, and waits in the
-// queue as an entry. If 50 sagas each log a step at the same moment, one transaction
-// can write all 50 entries. An entry is abandoned if its caller has stopped waiting.
-//
-// The node's row in qiao_saga_node holds its lease, which heartbeats renew, and its
-// epoch. The epoch is a fencing token: each write checks it, so changing it makes
-// all earlier, delayed writes fail. The term is a counter that rises when the node
-// rejoins after another node has taken over its sagas. Entries from an earlier term
-// must not be written.
+// This file combines a node's requests into groups. If 50 sagas each log a step at the same moment, they share their
+// commits. A request waits in the queue as an entry, which is abandoned if its caller stops waiting.
 
 const (
 	// maxInFlight limits the number of requests that are being written at the same time, across all connections.
 	maxInFlight = 512
+	// maxMySQLGroup limits a group on MySQL and MariaDB, whose memory for a statement grows with each request.
+	maxMySQLGroup = 32
 	// maxWriters limits the number of connections that write groups. With several connections, a write need not wait
 	// for the round trip of the previous write.
 	maxWriters = 4
@@ -316,6 +309,9 @@ func (d *dispatcher) startGroup(ctx context.Context) {
 // drops abandoned entries, and fails the entries of an earlier term with ErrFenced.
 func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 	limit := maxInFlight / d.writerLimit
+	if d.store.dialect == mysql {
+		limit = maxMySQLGroup * maxWriters / d.writerLimit
+	}
 	claimed := map[exclusiveKey]bool{}
 	var skipped []*entry
 	for ; len(d.queue) > 0 && len(skipped) < limit; d.queue = d.queue[1:] {

@@ -19,3 +19,12 @@
 //
 // The package registers the database/sql driver "mysql", unless the program is built with the tag qiao_no_mysql_driver.
 package sagalog
+
+// The source uses these terms:
+//   - An instance is one saga. It has a row for each run of a step and for each signal, and runs a definition.
+//   - A node is a process that runs sagas. It has a lease and an epoch (epoch.go).
+//   - An owner row names the node of a running top-level saga, or a placeholder if the saga was released (release.go).
+//   - A notice asks any node to work on a saga (notices.go).
+//   - A request is one caller's changes, with their conditions. A group of requests is written atomically.
+//
+// In queries, {p} stands for the table prefix.

@@ -19,6 +19,9 @@ import (
 //   - Another node takes over the sagas of this node.
 //   - A new process joins under the same node name.
 //   - The process itself has made a write with an unknown outcome (see settleUnknownWrites).
+//
+// After a takeover, the node's writes fail with ErrFenced until it rejoins by calling Return. Each rejoining begins a new
+// term, and requests from an earlier term stay refused.
 
 // The value of an epoch also advertises the process's capabilities to other nodes.
 // It is a multiple of epochStep if the process posts and reads notices, which are
@@ -227,7 +230,7 @@ func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64
 			return err
 		}
 		var epoch, until int64
-		query := s.rewriteSQL("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?" + s.forUpdate())
+		query := s.rewriteSQL("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?" + s.dialect.ForUpdate())
 		err = c.QueryRowContext(ctx, query, s.cfg.Node).Scan(&epoch, &until)
 		if err != nil {
 			return err
@@ -271,7 +274,7 @@ func (s *SQL) checkEpoch(ctx context.Context) error {
 // epoch cannot change until the transaction ends.
 func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	var epoch int64
-	err := c.QueryRowContext(ctx, s.rewriteSQL(epochQuery+s.forShare()), s.cfg.Node).Scan(&epoch)
+	err := c.QueryRowContext(ctx, s.rewriteSQL(epochQuery+s.dialect.ForShare()), s.cfg.Node).Scan(&epoch)
 	if errors.Is(err, sql.ErrNoRows) {
 		return s.fencedError()
 	}

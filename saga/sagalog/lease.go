@@ -9,23 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file lets one process take over the sagas of another process that has died.
-//
-// A node is a process that runs sagas. Its row in qiao_saga_node holds its lease
-// (alive_until), which heartbeats renew, and its epoch. Every write checks the
-// epoch, so changing the epoch fences the node off: all its later writes fail. Each
-// running saga (instance) has a row in qiao_saga_owner that names its node. For
-// example, if orders-1 crashes, orders-2 notices the expired lease, changes the
-// epoch of orders-1, and moves the owner rows to itself.
-//
-// A node can also release a saga voluntarily, for example at shutdown. The saga then
-// belongs to the node's placeholder, a dummy node, until another node claims it. A
-// definition is the stored state machine or function name of a saga. In the queries,
-// {p} stands for the table prefix.
+// This file lets a node take over the sagas of one that has died. For example, if orders-1 crashes, orders-2 notices the
+// expired lease, changes the epoch of orders-1, and moves the owner rows to itself.
 
 // Adopt implements Store. It takes over the sagas of nodes whose lease has expired,
 // a fair share of the released sagas, and the orphans, which are running sagas
@@ -111,7 +101,12 @@ func (s *SQL) adoptFromExpiredNodes(ctx context.Context) (ids, lockedNodes []str
 		if len(definitions[n]) == 0 {
 			continue
 		}
-		taken, err := s.takeOver(ctx, n, definitions[n])
+		// Under snapshot isolation, a takeover fails if this node's heartbeat commits during it.
+		var taken []string
+		err := ownsql.RetryRaces(ctx, isDeadlockVictim, func() (err error) {
+			taken, err = s.takeOver(ctx, n, definitions[n])
+			return err
+		})
 		switch {
 		case sqlerr.LockTimeout(err):
 			lockedNodes = append(lockedNodes, n.node)
@@ -133,8 +128,8 @@ func (s *SQL) adoptableDefinitions(ctx context.Context) (map[expiredNode][]strin
 	}
 	definitions := map[expiredNode][]string{}
 	for _, n := range nodes {
-		definitionIDs, err := s.queryStrings(ctx, "SELECT DISTINCT i.machine_id FROM qiao_saga_owner o "+
-			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ?", n.node)
+		definitionIDs, err := s.queryStrings(ctx, "SELECT DISTINCT i.machine_id FROM qiao_saga_owner o"+
+			s.joinInstances()+" WHERE o.node = ?", n.node)
 		if err != nil {
 			return nil, err
 		}
@@ -150,7 +145,7 @@ func (s *SQL) adoptableDefinitions(ctx context.Context) (map[expiredNode][]strin
 // sagas.
 func (s *SQL) expiredNodes(ctx context.Context) ([]expiredNode, error) {
 	return s.readNodes(ctx, "SELECT node, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND node <> ? "+
-		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)", time.Now().UnixMilli(), s.cfg.Node)
+		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE "+s.equal("o.node", "n.node")+")", time.Now().UnixMilli(), s.cfg.Node)
 }
 
 // readNodes runs a query that selects the columns node and alive_until.
@@ -187,9 +182,9 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 			return nil
 		}
 
-		in, args := inList(definitions)
-		query := s.rewriteSQL("SELECT o.machine_inst_id FROM qiao_saga_owner o " +
-			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ? AND i.machine_id IN " + in)
+		in, args := ownsql.InList(definitions)
+		query := s.rewriteSQL("SELECT o.machine_inst_id FROM qiao_saga_owner o" +
+			s.joinInstances() + " WHERE o.node = ? AND i.machine_id IN " + in)
 		ids, err = scanStrings(c.QueryContext(ctx, query, append([]any{from.node}, args...)...))
 		if err != nil {
 			return err
@@ -210,7 +205,7 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 // own.
 func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to string) error {
 	for chunk := range slices.Chunk(ids, loadChunkSize) {
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		update := s.rewriteSQL("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN " + in)
 		if _, err := c.ExecContext(ctx, update, append([]any{to, from}, args...)...); err != nil {
 			return err

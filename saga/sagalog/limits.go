@@ -58,15 +58,9 @@ func (s *SQL) readMySQLLimits(ctx context.Context, found *limits, tables []strin
 	found.packetBytes = max(found.packetBytes-packetOverhead, packetOverhead)
 	found.maxRune = maxRuneOf(clientCharset)
 	for _, table := range tables {
-		schema, name, ok := strings.Cut(table, ".")
-		where := "table_schema = ? AND table_name = ?"
-		if !ok { // The name has no schema. Pass it twice, so that both forms of the query take two arguments.
-			schema = table
-			name = table
-			where = "table_schema = DATABASE() AND ? = table_name AND ? = table_name"
-		}
+		where, args := s.inCatalog(table)
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT LOWER(column_name), LOWER(data_type), character_maximum_length, character_octet_length, "+
-			"COALESCE(character_set_name, 'binary') FROM information_schema.columns WHERE character_octet_length > 0 AND "+where, schema, name)
+			"COALESCE(character_set_name, 'binary') FROM information_schema.columns WHERE character_octet_length > 0 AND "+where, args...)
 		if err != nil {
 			return err
 		}

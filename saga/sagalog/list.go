@@ -90,9 +90,9 @@ type Filter struct {
 	Name string
 	// Tenant is set by saga.Engine.List.
 	Tenant string
-	// InDoubt selects the sagas whose Summary.StepsInDoubt is not empty. UnreadSignals selects the sagas whose
-	// Summary.UnreadSignals is not empty. Nested sagas are listed only if one of these two fields is set.
-	InDoubt, UnreadSignals bool
+	// These fields select the sagas whose Summary has StepsInDoubt, UnreadSignals or UncoveredSignals. Nested sagas are
+	// listed only if one of them is set.
+	InDoubt, UnreadSignals, UncoveredSignals bool
 }
 
 func (f Filter) validate() error {
@@ -121,6 +121,9 @@ type Summary struct {
 	StepsInDoubt []string `json:"stepsInDoubt,omitempty"`
 	// UnreadSignals lists the signals that were accepted for the saga, but that it had not received when it ended.
 	UnreadSignals []Signal `json:"unreadSignals,omitempty"`
+	// UncoveredSignals lists the signals that the saga received before it was undone, if no step with an undo began after
+	// them and they were not handed back. The application may have refunded them itself. Sent is the time of receipt.
+	UncoveredSignals []Signal `json:"uncoveredSignals,omitempty"`
 }
 
 // Signal describes a signal that no saga has received.
@@ -142,7 +145,7 @@ func SignalOf(r *machine.Row, i *machine.Instance) Signal {
 
 // summarize builds the Summary of a saga, and reports whether the saga matches the filter. The caller must check
 // f.BusinessKey.
-func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
+func (f Filter) summarize(ctx context.Context, store Store, log *machine.Log, d Definition) (_ Summary, matches bool, err error) {
 	i := log.Instance
 	s := Summary{ID: i.ID, Name: d.Name, BusinessKey: i.BusinessKey, State: StateOf(i), Started: i.Started}
 	if !i.Live {
@@ -168,10 +171,42 @@ func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 			}
 		}
 	}
-	return s, f.matches(&s, i, d)
+	if s.State == StateUndone || s.State == StateUndoFailed {
+		s.UncoveredSignals, err = uncoveredSignals(ctx, store, log)
+	}
+	if f.UncoveredSignals && len(s.UncoveredSignals) > 0 {
+		s.BusinessKey = s.UncoveredSignals[0].BusinessKey
+	}
+	return s, f.matches(&s, i, d), err
 }
 
-// matches reports whether a saga matches all fields of the filter except BusinessKey.
+// uncoveredSignals returns the value of Summary.UncoveredSignals.
+func uncoveredSignals(ctx context.Context, store Store, log *machine.Log) (signals []Signal, _ error) {
+	tree := history.Tree{
+		Load:     func(id string) (*machine.Log, error) { return store.Load(ctx, id) },
+		Children: func(parentID string) ([]string, error) { return store.Children(ctx, parentID) },
+	}
+	waits, err := tree.Uncovered(log)
+	receiver := &machine.Instance{ID: log.Instance.ID}
+	if len(waits) > 0 {
+		receiver.BusinessKey, err = tree.BusinessKey(log.Instance)
+	}
+	if err != nil && !errors.Is(err, ErrNotFound) { // Purge may have just deleted the saga.
+		return nil, err
+	}
+	handedBack := map[string]bool{}
+	for _, r := range log.Rows {
+		handedBack[r.ID] = r.Status != machine.Succeeded
+	}
+	for _, wait := range slices.Backward(waits) {
+		if received := history.ReceivedBy(wait); !received.NeedsNoUndo && !handedBack[received.RowID] {
+			signals = append(signals, SignalOf(&machine.Row{Name: received.Name, Input: history.Value(wait), Started: wait.Ended}, receiver))
+		}
+	}
+	return signals, nil
+}
+
+// matches reports whether a saga matches all fields of the filter. It checks BusinessKey only with UncoveredSignals.
 func (f Filter) matches(s *Summary, i *machine.Instance, d Definition) bool {
 	name := d.Name
 	if d.Type == Code {
@@ -182,10 +217,12 @@ func (f Filter) matches(s *Summary, i *machine.Instance, d Definition) bool {
 		f.Name != "" && f.Name != name,
 		f.Tenant != "" && f.Tenant != i.Tenant,
 		f.InDoubt && len(s.StepsInDoubt) == 0,
+		f.UncoveredSignals && len(s.UncoveredSignals) == 0,
+		f.UncoveredSignals && f.BusinessKey != "" && f.BusinessKey != s.BusinessKey,
 		f.UnreadSignals && len(s.UnreadSignals) == 0:
 		return false
 	}
-	includeNested := f.InDoubt || f.UnreadSignals
+	includeNested := f.InDoubt || f.UnreadSignals || f.UncoveredSignals
 	return i.ParentID == "" || includeNested
 }
 
@@ -264,7 +301,10 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				}
 				definitions[id] = d
 			}
-			summary, matches := f.summarize(log, definitions[id])
+			summary, matches, err := f.summarize(ctx, s, log, definitions[id])
+			if err != nil {
+				return err
+			}
 			if !matches {
 				continue
 			}
@@ -297,17 +337,20 @@ func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, er
 			args = append(args, values...)
 		}
 	}
-	const hasRow = "EXISTS (SELECT 1 FROM {p}state_inst r WHERE r.machine_inst_id = i.id AND "
+	hasRow := "EXISTS (SELECT 1 FROM {p}state_inst r WHERE " + s.equal("r.machine_inst_id", "i.id") + " AND "
 	addIf(before != "", "i.id < ?", before)
 	addIf(f.State != "", stateConditions[f.State])
 	addIf(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
-	addIf(f.BusinessKey != "", "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
+	byOwnKey := f.BusinessKey != "" && !f.UncoveredSignals // A nested saga's signals are listed under the outermost key.
+	addIf(byOwnKey, "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
+	addIf(byOwnKey, s.hasExactKey(), f.BusinessKey, shortKey(f.BusinessKey))
 	// Compare only a prefix, because the stored name of a saga in code ends in a
 	// version, as in "order@1".
-	addIf(f.Name != "", "i.machine_id IN (SELECT id FROM {p}state_machine_def WHERE SUBSTR(name, 1, "+
+	addIf(f.Name != "", "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE "+s.equal("d.id", "i.machine_id")+" AND SUBSTR(d.name, 1, "+
 		fmt.Sprint(utf8.RuneCountInString(f.Name))+") = ?)", f.Name)
 	addIf(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")
 	addIf(f.UnreadSignals, "{ended} AND "+hasRow+"r.status = 'RU' AND r.type = 'Signal')")
+	addIf(f.UncoveredSignals, "{ended} AND NOT ("+stateConditions[StateSucceeded]+") AND "+hasRow+"r.status = 'SU' AND r.type = 'Signal')")
 	return s.queryStrings(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
 		strings.Join(where, " AND "), listPage), args...)
 }
@@ -325,7 +368,7 @@ func (m *Memory) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 		for _, id := range slices.Backward(ids) {
 			log, _ := m.Load(ctx, id) // This cannot fail, because a Memory never deletes an instance.
 			d, _ := m.ByID(ctx, log.Instance.MachineID)
-			found, matches := f.summarize(log, d)
+			found, matches, _ := f.summarize(ctx, m, log, d)
 			keyMatches := f.BusinessKey == "" || f.BusinessKey == found.BusinessKey
 			if !matches || !keyMatches {
 				continue

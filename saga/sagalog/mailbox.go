@@ -8,8 +8,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -73,9 +77,9 @@ func appendEarlySignal(all []Signal, r *machine.Row, tenant string) []Signal {
 	return append(all, SignalOf(r, &machine.Instance{BusinessKey: r.BusinessKey}))
 }
 
-// purgeEarlySignals deletes the mailbox rows whose signals were passed on to their sagas before the given time. It
+// purgeMovedSignals deletes the mailbox rows whose signals were passed on to their sagas before the given time. It
 // keeps a signal whose saga has never started, so that the signal can still be listed.
-func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
+func (s *SQL) purgeMovedSignals(ctx context.Context, before time.Time) error {
 	isOld := " AND status <> ? AND gmt_end < ?"
 	args := []any{string(machine.Running), s.formatTime(before)}
 	mailboxes, err := s.queryStrings(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+isOld, args...)
@@ -83,7 +87,7 @@ func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
 		return err
 	}
 	for chunk := range slices.Chunk(mailboxes, purgeChunkSize) {
-		in, keys := inList(chunk)
+		in, keys := ownsql.InList(chunk)
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			_, err := c.ExecContext(ctx, s.rewriteSQL("DELETE FROM {p}state_inst WHERE machine_inst_id IN "+in+isOld), append(keys, args...)...)
 			return err
@@ -93,4 +97,54 @@ func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
 		}
 	}
 	return nil
+}
+
+// PurgeEarlySignals deletes the signals that were sent before the given time to a business key whose saga has not started.
+// It returns them, even after an error, because they may be payments. Purge never deletes these signals.
+func (s *SQL) PurgeEarlySignals(ctx context.Context, before time.Time) (deleted []Signal, err error) {
+	const waiting = " AND status = '" + string(machine.Running) + "'"
+	var old []*machine.Row
+	query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE " + isMailbox + waiting + " AND gmt_started < ?"
+	err = s.forEachRow(ctx, query, []any{s.formatTime(before)}, func(r *record) error {
+		old = append(old, r.row())
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("saga log: list early signals: %w", err)
+	}
+	for _, row := range old {
+		started, err := s.hasSaga(ctx, row)
+		if err != nil {
+			return deleted, fmt.Errorf("saga log: find the saga of an early signal: %w", err)
+		}
+		if started { // The saga empties its mailbox only when it waits or ends.
+			continue
+		}
+		result, err := s.pool.ExecContext(sqlctx.Bookkeeping(ctx),
+			s.rewriteSQL("DELETE FROM {p}state_inst WHERE id = ? AND machine_inst_id = ?"+waiting), row.ID, row.InstanceID)
+		if err != nil {
+			return deleted, fmt.Errorf("saga log: delete an early signal: %w", err)
+		}
+		if n, _ := result.RowsAffected(); n > 0 {
+			deleted = appendEarlySignal(deleted, row, "" /* tenant */)
+		}
+	}
+	return deleted, nil
+}
+
+// hasSaga reports whether the saga of a mailbox row has started.
+func (s *SQL) hasSaga(ctx context.Context, signal *machine.Row) (found bool, _ error) {
+	condition := "business_key = ?"
+	key := signal.BusinessKey
+	if runes := []rune(key); len(runes) >= history.KeyColumn { // The key may be truncated, and the saga may have its short form.
+		condition = "business_key LIKE ? ESCAPE '!'"
+		key = strings.NewReplacer("!", "!!", "%", "!%", "_", "!_").Replace(string(runes[:shortKeyPrefix])) + "%"
+	}
+	query := "SELECT tenant_id, business_key, start_params FROM {p}state_machine_inst WHERE " + condition
+	err := s.forEachRow(ctx, query, []any{key}, func(r *record) error {
+		i := r.instance()
+		found = found || Mailbox(i.Tenant, i.BusinessKey) == signal.InstanceID
+		return nil
+	})
+	return found, err
 }

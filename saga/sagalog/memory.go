@@ -28,6 +28,8 @@ type Memory struct {
 	rowIndexes map[rowKey]int
 	// pendingSignals maps an instance id and a signal name to the indexes of the undelivered signals in Log.Rows.
 	pendingSignals map[rowKey]map[int]bool
+	// pendingWork is set only by Snapshot.
+	pendingWork []machine.Notice
 }
 
 // rowKey is a map key made of an instance id and either a row id or a signal name.
@@ -52,7 +54,6 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		if m.instances[i.ID] != nil || (i.BusinessKey != "" && m.findByBusinessKey(i.Tenant, i.BusinessKey) != nil) {
 			return fmt.Errorf("instance %s, business key %q: %w", i.ID, i.BusinessKey, ErrExists)
 		}
-		m.insert(i)
 	}
 
 	// Check that no other run has restarted the instance, and that the new rows do
@@ -61,7 +62,10 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 	if i := b.Restart; i != nil && (m.instances[i.ID] == nil || !m.updatedAt(i.ID, b.Before)) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
-	if i := b.Finish; i != nil && b.Restart == nil && !m.updatedAt(i.ID, i.Updated) {
+	taken := func(i *machine.Instance) bool {
+		return i != nil && b.Restart == nil && (b.Insert == nil || b.Insert.ID != i.ID) && !m.updatedAt(i.ID, i.Updated)
+	}
+	if i := b.Finish; taken(i) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
 	for _, r := range b.Begun {
@@ -70,11 +74,14 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		}
 	}
 	for _, i := range []*machine.Instance{b.Guard, b.Note} {
-		if i != nil && b.Restart == nil && !m.updatedAt(i.ID, i.Updated) {
+		if taken(i) {
 			return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 		}
 	}
 
+	if b.Insert != nil {
+		m.insert(b.Insert)
+	}
 	for _, i := range []*machine.Instance{b.Restart, b.Note, b.Finish} {
 		if i != nil {
 			m.instances[i.ID].Instance = copyInstance(i)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -94,8 +95,8 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 	// epochStep. It will also be read if another node is going to take over the
 	// saga, because the saga's node has an expired lease or has given the saga up
 	// (likePlaceholder).
-	query := fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
-		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder)
+	query := fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON "+s.equal("n.node", "o.node")+
+		" WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder)
 	readers, err := s.queryStrings(ctx, query, i.ID, time.Now().UnixMilli())
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", i.ID, err)
@@ -127,7 +128,7 @@ func (s *SQL) AllPostNotices(ctx context.Context, since time.Time) (bool, error)
 func (s *SQL) Instances(ctx context.Context, ids []string) (all []*machine.Instance, err error) {
 	const columns = "id, machine_id, business_key, gmt_end, status, compensation_status, is_running, gmt_updated, excep"
 	for chunk := range slices.Chunk(ids, purgeChunkSize) {
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		err := s.forEachRow(ctx, "SELECT "+columns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
 			all = append(all, r.instance())
 			return nil

@@ -11,7 +11,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -19,13 +18,7 @@ import (
 // packs the whole transaction into a single statement, which the database commits
 // automatically. Each database needs a different SQL construct for that: see
 // withQueries for PostgreSQL, compoundStatement for MariaDB, and rowUpsert for
-// MySQL.
-//
-// The transaction writes a group: the requests of several sagas. Each request has
-// changes, such as "end the row of step 1 and insert the row of step 2". It also has
-// conditions, such as "no other process has restarted this saga". One more condition
-// checks the epoch, the fencing token of this process (node). If any condition does
-// not hold, the statement must change nothing.
+// MySQL. If any condition of the group does not hold, the statement must change nothing.
 
 // oneStatement builds a single statement that checks the conditions and makes the changes of a group. It returns false
 // if it cannot express that group. If the statement is a query, it returns one boolean, which is true if the conditions
@@ -73,17 +66,14 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 	}
 
 	// These constructs need tables with the standard schema, and a database that
-	// accepts the log's timeout settings.
-	if !s.session.hasTimeouts || !s.traits.standard {
+	// accepts the log's session settings.
+	if !s.session.complete || !s.traits.standard {
 		return
 	}
 	if s.dialect == postgresql {
 		if supports(s.withQueries) {
 			s.buildSingleStatement = s.withQueries
 		}
-		return
-	}
-	if !s.autocommits(ctx) {
 		return
 	}
 	switch {
@@ -93,30 +83,6 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 		s.buildSingleStatement = s.rowUpsert
 		s.upsertsRows = true
 	}
-}
-
-// autocommits reports whether MySQL commits each statement outside of a transaction. A DSN can turn that off.
-func (s *SQL) autocommits(ctx context.Context) bool {
-	on, err := s.queryStrings(ctx, "SELECT @@autocommit")
-	return err == nil && slices.Equal(on, []string{"1"})
-}
-
-// certainlyFailed reports whether the error of a single-statement write proves that the statement was rolled back. Any
-// other error may have occurred during the commit, which leaves the outcome unknown.
-func certainlyFailed(err error) bool {
-	const mysqlSignal = 1644 // returned when a trigger rejects a row
-	switch {
-	case sqlerr.Duplicate(err), sqlerr.BadValue(err), sqlerr.MySQLNumber(err) == mysqlSignal:
-		return true
-	case sqlerr.LockTimeout(err), sqlerr.Deadlock(err):
-		return true
-	case sqlerr.NoTable(err), sqlerr.Denied(err), sqlerr.ReadOnly(err):
-		return true
-	}
-	// The SQLSTATE classes are: 23 for a violated constraint, 42 for a syntax or access error, and P0 for an error in
-	// PL/pgSQL.
-	state := sqlerr.SQLState(err)
-	return strings.HasPrefix(state, "23") || strings.HasPrefix(state, "42") || strings.HasPrefix(state, "P0")
 }
 
 // compoundStatement is the oneStatement for MariaDB. It wraps the ordinary statements of a transaction in a BEGIN NOT

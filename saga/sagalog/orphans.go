@@ -11,11 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A node is a process that runs sagas. A running saga normally has an owner row in
-// qiao_saga_owner that names its node. This file handles the two exceptions:
+// A running saga normally has an owner row. This file handles the two exceptions:
 //   - A state machine that a Java engine runs has no owner row, because Java engines do not know that table.
 //   - An orphan is a saga whose owner row was deleted by mistake, which Qiao releases up to 0.5.0 could do.
 //
@@ -86,7 +86,7 @@ func (s *SQL) forgetLostAdoptions(ctx context.Context) error {
 	}
 	defer s.adopted.changeLock.release()
 	for ids := range slices.Chunk(s.adopted.list(), purgeChunkSize) {
-		in, args := inList(ids)
+		in, args := ownsql.InList(ids)
 		query := "SELECT machine_inst_id FROM qiao_saga_owner WHERE machine_inst_id IN " + in + " AND node = ?"
 		owned, err := s.queryStrings(ctx, query, append(args, s.cfg.Node)...)
 		if err != nil {
@@ -116,8 +116,8 @@ func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 		expectedUpdated = b.Before
 	}
 	var updated time.Time
-	const query = "SELECT i.gmt_updated FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
-		"WHERE o.machine_inst_id = ? AND o.node = ? AND NOT " + isCode
+	query := "SELECT i.gmt_updated FROM qiao_saga_owner o" + s.joinInstances() +
+		" WHERE o.machine_inst_id = ? AND o.node = ? AND NOT " + s.isCode()
 	err := s.forEachRow(ctx, query, []any{id, s.cfg.Node}, func(r *record) error {
 		updated = r.time("gmt_updated")
 		return nil
@@ -141,8 +141,10 @@ func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 	_ = s.submit(ctx, l.request) // If this fails, the owner row stays, so the saga is not lost.
 }
 
-// isCode is an SQL condition that is true if the instance with alias i is a saga in code.
-const isCode = "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE d.id = i.machine_id AND d.type = '" + Code + "')"
+// isCode returns an SQL condition that is true if the instance with alias i is a saga in code.
+func (s *SQL) isCode() string {
+	return "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE " + s.equal("d.id", "i.machine_id") + " AND d.type = '" + Code + "')"
+}
 
 // javaTimeout is the default timeout of Seata's Java engine. A state machine without an owner that was updated more
 // recently than this may still be running in a Java engine.
@@ -165,8 +167,8 @@ func (o orphan) adoptable() bool { return o.inCode || generatedID.MatchString(o.
 
 // readOrphans lists the orphans among the instances that match an SQL condition.
 func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
-	query := "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, " + isCode + " AS in_code FROM {p}state_machine_inst i WHERE " + condition +
-		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)"
+	query := "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, " + s.isCode() + " AS in_code FROM {p}state_machine_inst i WHERE " + condition +
+		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE " + s.equal("o.machine_inst_id", "i.id") + ")"
 	err = s.forEachRow(ctx, query, append(args, true), func(r *record) error {
 		o := orphan{r.instance(), r.flag("in_code")}
 		if o.inCode || time.Since(o.Updated) > javaTimeout {
@@ -227,7 +229,7 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 		return nil, err
 	}
 	for chunk := range slices.Chunk(ids, purgeChunkSize) {
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		found, err := s.readOrphans(ctx, "i.id IN "+in, args)
 		if err != nil {
 			return nil, err
@@ -279,7 +281,7 @@ func (s *SQL) OnOrphan(f func(i *machine.Instance)) { s.orphans.report.Store(&f)
 func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
 	orphans, err := s.findOrphans(ctx)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrOrphanScan, err)
 	}
 	for _, o := range orphans {
 		if !o.adoptable() || !s.canRunDefinition(ctx, o.MachineID) {

@@ -8,15 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file deletes old data from the saga log. An instance is one saga, and a
-// nested instance is a saga that a step of another saga has started. A notice is a
-// request for work that is stored in the log, such as "report this saga's outcome to
-// the coordinator". A node is a process that runs sagas, and has a row in
-// qiao_saga_node. In the queries, {p} stands for the table prefix.
+// This file deletes old data from the saga log.
 
 // purgeChunkSize is the number of instances that one transaction deletes, not counting nested instances. It is also the
 // number of keys in one IN list. With 200 or more keys, MySQL plans a query from average statistics, and these are
@@ -48,7 +45,7 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 	if err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
 	}
-	if err := s.purgeEarlySignals(ctx, before); err != nil {
+	if err := s.purgeMovedSignals(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old signals: %w", err)
 	}
 	if err := s.purgeNodes(ctx, before); err != nil && !sqlerr.Denied(err) {
@@ -122,7 +119,7 @@ func (s *SQL) instancesWithPendingWork(ctx context.Context) ([]string, error) {
 	for examined := 0; examined < len(ids); {
 		chunk := ids[examined:min(examined+purgeChunkSize, len(ids))]
 		examined += len(chunk)
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		parents, err := s.queryStrings(ctx, "SELECT parent_id FROM {p}state_machine_inst WHERE parent_id IS NOT NULL AND id IN "+in, args...)
 		if err != nil {
 			return nil, err
@@ -156,8 +153,8 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 				return err
 			}
 		}
-		in, keys := inList(ids)
-		query := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.forUpdate())
+		in, keys := ownsql.InList(ids)
+		query := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.dialect.ForUpdate())
 		remaining, err := scanStrings(c.QueryContext(ctx, query, append(keys, args...)...))
 		deleted = len(remaining)
 		if err != nil {
@@ -188,7 +185,7 @@ func (s *SQL) falseLiteral() string {
 // ones, and the rest of ids.
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
 	n := min(len(ids), purgeChunkSize)
-	in, args := inList(ids[:n])
+	in, args := ownsql.InList(ids[:n])
 	nested, err := s.nestedInstances(ctx, c, ids[:n])
 	if err != nil {
 		return nil, err
@@ -222,13 +219,13 @@ func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (n
 	if s.dialect == mysql {
 		key = "CONCAT(machine_inst_id, ':', id)"
 	}
-	in, args := inList(ids)
+	in, args := ownsql.InList(ids)
 	parents, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
 	if err != nil {
 		return nil, err
 	}
 	for chunk := range slices.Chunk(parents, purgeChunkSize) {
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		found, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
 		if err != nil {
 			return nil, err
@@ -244,7 +241,6 @@ const nodeGrace = 24 * time.Hour
 
 // purgeNodes deletes the nodes that own no saga and have sent no heartbeat since the given time, nor within nodeGrace.
 func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
-	const ownsNoSaga = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
 	// When another node takes over a node's sagas, it overwrites the last heartbeat
 	// (alive_until) with the constant takenOver. The column epoch then normally
 	// holds the time of the takeover, which is used instead. An epoch below this
@@ -258,7 +254,8 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		epoch, until int64
 	}
 	var nodes []silentNode
-	const query = "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)" + ownsNoSaga
+	query := "SELECT node, epoch, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)" +
+		" AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE " + s.equal("o.node", "n.node") + ")"
 	err := s.forEachRow(ctx, query, []any{cutoff, takenOver, cutoff}, func(r *record) error {
 		nodes = append(nodes, silentNode{r.text("node"), r.number("epoch"), r.number("alive_until")})
 		return nil
@@ -276,12 +273,12 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			// Every transaction that assigns an instance to the node locks this row, so the next statement sees all of
 			// the node's instances.
-			_, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
+			_, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT node FROM qiao_saga_node WHERE node = ?"+s.dialect.ForUpdate()), n.name))
 			if err != nil {
 				return err
 			}
-			_, err = c.ExecContext(ctx, s.rewriteSQL(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+ownsNoSaga),
-				append(args, n.name, n.epoch, n.until)...)
+			_, err = c.ExecContext(ctx, s.rewriteSQL(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+
+				" AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = ?)"), append(args, n.name, n.epoch, n.until, n.name)...)
 			return err
 		})
 		if err != nil {

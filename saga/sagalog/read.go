@@ -10,16 +10,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/javaerror"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file reads the saga log's tables. An instance is one saga, and has a row in
-// state_machine_inst. Each run of one of its steps, and each signal (a message sent
-// to the saga), has a row in state_inst. A definition, in state_machine_def, is the
-// program that a saga runs. In the queries, {p} stands for the table prefix.
+// This file reads the saga log's tables.
 //
 // Some reads first call settleUnknownWrites. It makes sure that no earlier write of
 // this process with an unknown outcome can still commit, so that the read shows the
@@ -63,23 +61,6 @@ func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 	return logs[0], nil
 }
 
-// ByBusinessKey implements Store.
-func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.Log, error) {
-	if err := s.settleUnknownWrites(ctx); err != nil {
-		return nil, err
-	}
-	// A key that is too long for its column is stored in a short form, so search for
-	// both forms.
-	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
-	if err != nil {
-		return nil, fmt.Errorf("saga log: business key %q: %w", key, err)
-	}
-	if len(ids) == 0 {
-		return nil, fmt.Errorf("saga log: business key %q: %w", key, ErrNotFound)
-	}
-	return s.Load(ctx, ids[0])
-}
-
 // Children implements Store.
 func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 	if err := s.settleUnknownWrites(ctx); err != nil {
@@ -96,7 +77,7 @@ func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error) {
 	var all []*machine.Row
 	for chunk := range slices.Chunk(ids, loadChunkSize) {
-		in, args := inList(chunk)
+		in, args := ownsql.InList(chunk)
 		args = append(args, string(history.Signal), string(machine.Running))
 		query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + in +
 			" AND type = ? AND status = ? ORDER BY gmt_started, id"
@@ -109,14 +90,6 @@ func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
 		}
 	}
 	return all, nil
-}
-
-// inList returns the placeholders of an SQL IN list, such as "(?, ?)", and the ids as its arguments.
-func inList(ids []string) (in string, args []any) {
-	for _, id := range ids {
-		args = append(args, id)
-	}
-	return "(" + joinRepeated("?", ", ", len(ids)) + ")", args
 }
 
 // loadChunkSize is the number of instances that one SELECT reads.
@@ -137,7 +110,7 @@ func (s *SQL) loadAll(ctx context.Context, ids []string, skipUnreadable bool) ([
 }
 
 func (s *SQL) loadChunk(ctx context.Context, ids []string, skipUnreadable bool) ([]*machine.Log, error) {
-	in, args := inList(ids)
+	in, args := ownsql.InList(ids)
 	byID := make(map[string]*machine.Log, len(ids))
 	var all []*machine.Log
 	var overflowIDs []string
@@ -181,7 +154,7 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 		return nil
 	}
 	texts := map[string]string{}
-	in, args := inList(ids)
+	in, args := ownsql.InList(ids)
 	query := "SELECT id, machine_inst_id, input_params FROM {p}state_inst WHERE machine_inst_id IN " + in + " ORDER BY id"
 	err := s.forEachRow(ctx, query, args, func(r *record) error {
 		texts[r.text("machine_inst_id")] += r.text("input_params")
@@ -214,13 +187,11 @@ func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Ro
 	// Count slow queries. They suggest a shortage of connections, and make the store
 	// write on fewer connections.
 	slow := time.AfterFunc(slowRead, func() { s.slowReads.Add(1) })
-	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.rewriteSQL(query), args...)
-	slow.Stop()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = rows.Close() }()
-	return f(rows)
+	defer slow.Stop()
+	return s.pool.Query(sqlctx.Bookkeeping(ctx), s.rewriteSQL(query), args, func(rows *sql.Rows) error {
+		slow.Stop()
+		return f(rows)
+	})
 }
 
 // queryStrings runs a query with one result column, and returns the values as strings.
@@ -402,6 +373,10 @@ const definitionColumns = "id, tenant_id, app_name, name, status, gmt_create, ve
 func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	d.Content = s.limits.escaped(d.Content)
 	old, err := s.Newest(ctx, d.Tenant, d.Name)
+	if err == nil && d.Type == Code && (old.Name != d.Name || old.Tenant != d.Tenant) { // The collation has matched another flow.
+		exact := s.dialect.EqualsExactly("name") + " AND " + s.dialect.EqualsExactly("tenant_id")
+		old, err = s.readDefinition(ctx, d.Name, exact+" ORDER BY gmt_create DESC LIMIT 1", d.Name, d.Tenant)
+	}
 	hasOld := err == nil
 	if hasOld && old.Version == d.Version && old.Content == d.Content {
 		return old, nil

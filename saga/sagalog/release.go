@@ -9,6 +9,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // A node is a process that runs sagas (instances), and each running saga has an
@@ -59,7 +61,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 			for _, id := range ids {
 				args = append(args, id, s.formatTime(instances[id]))
 			}
-			where := joinRepeated("id = ? AND gmt_updated = ?", " OR ", len(ids))
+			where := ownsql.Repeat("id = ? AND gmt_updated = ?", " OR ", len(ids))
 			unchanged, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
 			if err != nil {
 				return err

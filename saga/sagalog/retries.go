@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
@@ -16,11 +17,8 @@ import (
 // This file lets an operator stop the automatic retries of a failed compensation,
 // for example to refund a card by hand instead.
 //
-// The retries are scheduled by a notice: a row in the table qiao_saga_owner that
-// asks any engine (a process that runs sagas) to do some work on one saga
-// (instance). Deleting the notice stops them. An attempt begins by restarting the
-// saga, which succeeds only if the saga's column gmt_updated has not changed since
-// the engine read it.
+// The retries are scheduled by a notice, so deleting the notice stops them. An attempt begins by restarting the saga,
+// which succeeds only if the saga's column gmt_updated has not changed since the engine read it.
 
 // ErrCoordinatorRetries means that StopRetries was called for a saga whose compensation the coordinator retries.
 var ErrCoordinatorRetries = errors.New("the coordinator retries this saga's compensation; stop that with `qiao tx stop`")
@@ -120,7 +118,7 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		return false, nil
 	}
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		lockInstance := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.forUpdate())
+		lockInstance := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.dialect.ForUpdate())
 		unchanged, err := scanStrings(c.QueryContext(ctx, lockInstance, i.ID, s.formatTime(i.Updated)))
 		if err != nil {
 			return err
@@ -132,7 +130,7 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 			return nil
 		}
 
-		in, args := inList(keys)
+		in, args := ownsql.InList(keys)
 		result, err := c.ExecContext(ctx, s.rewriteSQL("DELETE FROM qiao_saga_owner WHERE machine_inst_id IN "+in), args...)
 		if err != nil {
 			return err

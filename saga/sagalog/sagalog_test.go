@@ -177,6 +177,9 @@ func testRefusals(t *testing.T, s sagalog.Store) {
 	row := &machine.Row{ID: "late", InstanceID: "b", Name: "A", Type: "ServiceTask", Started: began, Input: []any{}, Status: machine.Running}
 	assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: &late, Begun: []*machine.Row{row}}), sagalog.ErrTaken)
 	assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Note: &late}), sagalog.ErrTaken)
+	assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: &late, Insert: instance("b3")}), sagalog.ErrTaken)
+	_, err = s.Load(t.Context(), "b3")
+	assert.ErrorIs(t, err, sagalog.ErrNotFound, "a refused batch has left its instance")
 	log, err := s.Load(t.Context(), "b")
 	require.NoError(t, err)
 	assert.Empty(t, log.Rows)

@@ -13,7 +13,7 @@ import (
 type schemaTraits struct {
 	// standard is true if the optimized statements are correct for these tables. On MySQL they require the primary keys
 	// of Seata's script, which a partitioned table or a view does not have. On PostgreSQL they require ordinary column
-	// types, and do not work with json.
+	// types, and work neither with json nor with rules.
 	standard bool
 	// serializable is true if PostgreSQL's default isolation level is SERIALIZABLE. At that level concurrent writers
 	// abort each other, so the dispatcher uses only one.
@@ -27,7 +27,7 @@ func (s *SQL) readSchemaTraits(ctx context.Context) (schemaTraits, error) {
 		return schemaTraits{standard: standard}, err
 	case postgresql:
 		standard, err := s.hasStandardTypes(ctx)
-		if err != nil {
+		if sqlerr.Transient(err) { // If the catalog is restricted, ordinary transactions still work.
 			return schemaTraits{}, err
 		}
 		level, err := s.queryStrings(ctx, "SELECT current_setting('default_transaction_isolation')")
@@ -45,12 +45,7 @@ func (s *SQL) tableName(table string) string {
 func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
 	for _, kind := range []changeKind{finishInstance, updateRow, deleteOwner} { // one kind of change for each table
 		t := templates[kind]
-		where := "table_schema = DATABASE() AND table_name = ?"
-		args := []any{s.tableName(t.table)}
-		if schema, name, ok := strings.Cut(s.tableName(t.table), "."); ok {
-			where = "table_schema = ? AND table_name = ?"
-			args = []any{schema, name}
-		}
+		where, args := s.inCatalog(t.table)
 		key, err := s.queryStrings(ctx, "SELECT LOWER(column_name) FROM information_schema.statistics WHERE index_name = 'PRIMARY' AND "+where+
 			" ORDER BY seq_in_index", args...)
 		if sqlerr.Transient(err) {
@@ -79,6 +74,10 @@ func (s *SQL) hasStandardTypes(ctx context.Context) (bool, error) {
 		}
 		if slices.ContainsFunc(unusual, func(column string) bool { return isWritten(t.table, column) }) {
 			return false, nil
+		}
+		rules, err := s.queryStrings(ctx, "SELECT rulename::text FROM pg_rewrite WHERE ev_class = ?::text::regclass AND ev_type <> '1'", s.tableName(t.table))
+		if err != nil || len(rules) > 0 {
+			return false, err
 		}
 	}
 	return true, nil

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -44,8 +45,8 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
 	for ids := range slices.Chunk(ids, loadChunkSize) {
 		for names := range slices.Chunk(names, loadChunkSize) {
-			idList, idArgs := inList(ids)
-			nameList, nameArgs := inList(names)
+			idList, idArgs := ownsql.InList(ids)
+			nameList, nameArgs := ownsql.InList(names)
 			query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + idList +
 				" AND name IN " + nameList + " AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id"
 			err := s.forEachRow(ctx, query, append(idArgs, nameArgs...), func(r *record) error {

@@ -10,8 +10,8 @@ import (
 )
 
 // Snapshot copies sagas from a database into a Memory, for use with saga.Engine.Replay. It copies the sagas with the
-// given ids, or all unfinished sagas if there are no ids. It also copies their nested sagas and all definitions. It
-// only reads, and does not take the lease of cfg.Node.
+// given ids, or else all sagas that are unfinished or have pending work. It also copies their nested sagas and all
+// definitions. It only reads, and does not take the lease of cfg.Node.
 //
 // Do not call Recover on the copy: it would run the sagas' steps a second time.
 func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
@@ -25,12 +25,23 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 		if err != nil {
 			return nil, err
 		}
+		m.pendingWork, err = s.PendingWork(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, n := range m.pendingWork {
+			ids = append(ids, n.Instance)
+		}
 	}
 	for len(ids) > 0 { // Each iteration copies one level of nesting.
 		ids, err = s.copyTo(ctx, m, ids)
 		if err != nil {
 			return nil, err
 		}
+	}
+
+	if err := s.copyMailboxes(ctx, m); err != nil {
+		return nil, err
 	}
 
 	definitionIDs, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
@@ -45,6 +56,21 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 		m.definitions = append(m.definitions, d)
 	}
 	return m, nil
+}
+
+// copyMailboxes copies the early signals of the sagas with pending work, which may have ended without reading them.
+func (s *SQL) copyMailboxes(ctx context.Context, m *Memory) error {
+	var mailboxes []string
+	for _, n := range m.pendingWork {
+		if log := m.instances[n.Instance]; log != nil {
+			mailboxes = append(mailboxes, Mailbox(log.Instance.Tenant, log.Instance.BusinessKey))
+		}
+	}
+	signals, err := s.Signals(ctx, mailboxes)
+	for _, signal := range signals {
+		m.putRow(signal)
+	}
+	return err
 }
 
 // copyTo copies the given instances into m, and returns the ids of the instances that are nested in them.
@@ -99,4 +125,14 @@ func (m *Memory) Unfinished(context.Context) (ids []string, err error) {
 		}
 	}
 	return ids, nil
+}
+
+// PendingWork returns the notices for which a saga needs its code even after its end.
+func (s *SQL) PendingWork(ctx context.Context) ([]machine.Notice, error) {
+	return s.Notices(ctx, machine.RetryUndo, machine.CheckSignals, machine.UndoRequested)
+}
+
+// PendingWork returns the notices that Snapshot has copied.
+func (m *Memory) PendingWork(context.Context) ([]machine.Notice, error) {
+	return slices.Clone(m.pendingWork), nil
 }

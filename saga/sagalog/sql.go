@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
 // Config specifies the database of a SQL store, and identifies the process that uses it.
@@ -80,12 +80,10 @@ func (c *Config) applyDefaults() error {
 	return nil
 }
 
-type dialect uint8
-
 const (
-	mysql dialect = iota
-	postgresql
-	sqlite
+	mysql      = ownsql.MySQL
+	postgresql = ownsql.PostgreSQL
+	sqlite     = ownsql.SQLite
 )
 
 // SQL is a Store that keeps the log in a relational database. Create it with [OpenSQL], and close it before closing the
@@ -96,10 +94,13 @@ const (
 // transaction.
 type SQL struct {
 	cfg     Config
-	dialect dialect
+	dialect ownsql.Dialect
+	pool    *ownsql.Pool
 	limits  limits
 	session session
 	traits  schemaTraits
+	// collations has the collation of each MySQL column, by a name such as "i.id"; see tableAliases.
+	collations map[string]string
 	// upsertsRows is true if buildSingleStatement is rowUpsert, the variant for
 	// MySQL. This also proves that the server supports SKIP LOCKED.
 	upsertsRows bool
@@ -148,7 +149,10 @@ func openReader(ctx context.Context, cfg Config) (*SQL, error) {
 	s := &SQL{cfg: cfg, limits: unlimited, readSemaphore: make(chan struct{}, maxReads)}
 	s.epochs.changeLock = newContextMutex()
 	s.adopted.changeLock = newContextMutex()
-	return s, s.probe(ctx)
+	if err := s.probe(ctx); err != nil {
+		return nil, err
+	}
+	return s, s.readCollations(ctx)
 }
 
 // OpenSQL opens the log and takes the lease of cfg.Node. That fences off any older process with the same name.
@@ -226,6 +230,7 @@ func (s *SQL) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.pool = &ownsql.Pool{DB: s.cfg.DB, Dialect: s.dialect}
 	for _, table := range []string{s.cfg.TablePrefix + "state_machine_inst", "qiao_saga_owner", "qiao_saga_node"} {
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT 1 FROM "+table+" WHERE 1 = 0")
 		if err != nil {
@@ -242,11 +247,7 @@ func (s *SQL) probe(ctx context.Context) error {
 // rewriteSQL adapts a statement to the database. It replaces {p} with the table prefix, and on PostgreSQL it replaces each ?
 // with a numbered parameter such as $1.
 func (s *SQL) rewriteSQL(statement string) string {
-	statement = strings.ReplaceAll(statement, "{p}", s.cfg.TablePrefix)
-	if s.dialect != postgresql {
-		return statement
-	}
-	return placeholder.Number(statement)
+	return s.dialect.Rebind(strings.ReplaceAll(statement, "{p}", s.cfg.TablePrefix))
 }
 
 const timeLayout = "2006-01-02 15:04:05.000"

@@ -3,16 +3,12 @@ package sagalog
 import (
 	"slices"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
-// This file turns changes of single rows into SQL statements for the saga log. The
-// changes of many sagas (instances) are written together as a group. For example, if
-// three sagas each begin a step, their three changes of the kind insertRow become
-// one INSERT with three rows.
-//
-// The instance table has one row for each saga, and the row table has one for each
-// run of a step. The owner table names the node (process) that runs each saga. It
-// also holds notices, which are requests for work such as "undo this saga".
+// This file turns the changes of a group into SQL statements. For example, if three sagas each begin a step, their three
+// changes of the kind insertRow become one INSERT with three rows.
 
 // change is the insertion, update or deletion of one row. Its kind selects a statement template. args holds the values
 // of the template's columns, followed by the values of the template's key.
@@ -142,37 +138,33 @@ func (s *SQL) statementOf(changes []change) statement {
 	kind := changes[0].kind
 	t := templates[kind]
 	if t.inserts() {
-		row := "(" + joinRepeated("?", ", ", len(t.columns)) + ")"
-		text := "INSERT INTO " + t.table + " (" + strings.Join(t.columns, ", ") + ") VALUES " + joinRepeated(row, ", ", len(changes))
+		row := "(" + ownsql.Repeat("?", ", ", len(t.columns)) + ")"
+		text := "INSERT INTO " + t.table + " (" + strings.Join(t.columns, ", ") + ") VALUES " + ownsql.Repeat(row, ", ", len(changes))
 		if kind == insertNotice {
 			text += s.ignoreDuplicate()
 		}
 		return statement{text, argsFrom(changes, 0)}
 	}
-	where := " WHERE " + joinRepeated(equalities(t.key, " AND "), " OR ", len(changes))
+	where := " WHERE " + ownsql.Repeat(equalities(t.key, " AND "), " OR ", len(changes))
 	keys := argsFrom(changes, len(t.columns))
-	// For a list of keys, MySQL may prefer to scan a small table, and would then lock the rows of other nodes. The hint
-	// prevents that.
-	hint := ""
-	if s.dialect == mysql && s.traits.standard && len(changes) > 1 {
-		hint = " FORCE INDEX (PRIMARY)"
+	index := ""
+	if s.traits.standard && len(changes) > 1 {
+		index = ownsql.Primary
 	}
 	switch {
-	case len(t.columns) == 0 && hint != "": // Only the multiple-table syntax of DELETE accepts an index hint.
-		return statement{"DELETE " + t.table + " FROM " + t.table + hint + where, keys}
 	case len(t.columns) == 0:
-		return statement{"DELETE FROM " + t.table + where, keys}
+		return statement{s.dialect.DeleteByKey(t.table, index) + where, keys}
 	case len(changes) == 1:
 		return statement{"UPDATE " + t.table + " SET " + equalities(t.columns, ", ") + where, changes[0].args}
 	}
 	set := assignments(t, changes)
-	return statement{"UPDATE " + t.table + hint + " SET " + set.text + where, append(set.args, keys...)}
+	return statement{"UPDATE " + t.table + s.dialect.IndexHint(index) + " SET " + set.text + where, append(set.args, keys...)}
 }
 
 // assignments returns the SET clause that gives several rows their own values, as in
 // "status = CASE WHEN id = ? THEN ? WHEN id = ? THEN ? ELSE status END".
 func assignments(t template, changes []change) statement {
-	cases := joinRepeated("WHEN "+equalities(t.key, " AND ")+" THEN ?", " ", len(changes))
+	cases := ownsql.Repeat("WHEN "+equalities(t.key, " AND ")+" THEN ?", " ", len(changes))
 	var clauses []string
 	var args []any
 	for n, column := range t.columns {
@@ -196,11 +188,6 @@ func argsFrom(changes []change, skip int) (args []any) {
 // equalities returns "a = ?" for each column, joined by the separator.
 func equalities(columns []string, separator string) string {
 	return strings.Join(columns, " = ?"+separator) + " = ?"
-}
-
-// joinRepeated joins n copies of a text.
-func joinRepeated(text, separator string, n int) string {
-	return strings.TrimSuffix(strings.Repeat(text+separator, n), separator)
 }
 
 // ignoreDuplicate returns the clause that makes an INSERT into qiao_saga_node or qiao_saga_owner skip a row that

@@ -31,6 +31,8 @@ var (
 	// ErrNodeLocked means that the sagas of a node with an expired lease cannot be taken over, because that node has an
 	// open database transaction.
 	ErrNodeLocked = errors.New("a silent node has an open transaction; end its process or its database session")
+	// ErrOrphanScan means that Adopt has done its work, except for the optional search for sagas without an owner.
+	ErrOrphanScan = errors.New("the scan of the instances has failed")
 	// ErrClosed means that the store is closed.
 	ErrClosed = errors.New("the saga log is closed")
 	// ErrFenced means that another process has taken over this process's sagas, so this process's writes are refused.

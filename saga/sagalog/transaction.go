@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
@@ -33,32 +34,31 @@ type session struct {
 	// the application's pool, because it keeps these settings.
 	setup string
 	begin string
-	// hasTimeouts is true if the database has accepted the idle timeout and the lock timeout.
-	hasTimeouts bool
+	// complete is true if the database has accepted all settings, on which single-statement writes rely.
+	complete bool
 }
 
-// chooseSession returns a session that sets the idle timeout and the lock timeout. If a proxy or a compatible database
-// rejects these settings, it returns a session without them.
+// chooseSession returns a session with as many of the store's settings as the database and its proxy accept.
 func (s *SQL) chooseSession(ctx context.Context) session {
-	var plain session
-	withTimeouts := session{hasTimeouts: true}
+	var candidates []session
+	plain := session{begin: "BEGIN IMMEDIATE"}
 	switch s.dialect {
-	case sqlite:
-		return session{begin: "BEGIN IMMEDIATE"}
 	case mysql:
 		plain.begin = "START TRANSACTION"
-		withTimeouts.begin = plain.begin
-		withTimeouts.setup = fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
+		timeouts := fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
+		candidates = []session{{setup: timeouts + ", " + ownsql.MySQLSession, begin: plain.begin, complete: true}, {setup: timeouts, begin: plain.begin}}
 	case postgresql: // Use SET LOCAL, because a connection pooler passes the session on to other clients.
 		plain.begin = "BEGIN"
-		withTimeouts.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
+		begin := fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
 			s.idleTimeout().Milliseconds(), lockTimeout.Milliseconds())
+		candidates = []session{{begin: begin, complete: true}}
 	}
-	doNothing := func(context.Context, *sql.Conn) error { return nil }
-	if err := withTimeouts.run(ctx, s.cfg.DB, doNothing); err != nil {
-		return plain
+	for _, c := range candidates {
+		if c.run(ctx, s.cfg.DB, func(context.Context, *sql.Conn) error { return nil }) == nil {
+			return c
+		}
 	}
-	return withTimeouts
+	return plain
 }
 
 // inTx runs f in a transaction on a separate connection, bypassing the queue in
@@ -143,26 +143,6 @@ func (s session) transact(exec func(statement string) error, f func() error) err
 // discard closes a connection that must not return to the pool.
 func discard(c *sql.Conn) {
 	_ = c.Raw(func(any) error { return driver.ErrBadConn })
-}
-
-// forUpdate returns the clause that makes a SELECT lock its rows exclusively, and wait for other writers of these rows.
-func (s *SQL) forUpdate() string {
-	if s.dialect == sqlite { // SQLite has only one writer at a time.
-		return ""
-	}
-	return " FOR UPDATE"
-}
-
-// forShare returns the clause that makes a SELECT take a shared lock on its rows. The lock blocks writers, but not
-// other shared locks.
-func (s *SQL) forShare() string {
-	switch s.dialect {
-	case mysql:
-		return " LOCK IN SHARE MODE"
-	case postgresql:
-		return " FOR SHARE"
-	}
-	return "" // SQLite has only one writer at a time.
 }
 
 // contextMutex is a mutex whose waiters give up when their context ends. That makes it safe to hold during a database query.

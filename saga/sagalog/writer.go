@@ -11,19 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file writes a Batch, one atomic change of a saga, to the saga log, and
-// handles the failures.
-//
-// A Batch becomes a request: some row changes, and conditions such as "no other
-// process has restarted this saga". The dispatcher goroutine writes the requests of
-// many sagas as one group, in one transaction. If one request's condition does not
-// hold, the whole group is refused. The code here then finds that request, fails it,
-// and sends the other requests again.
-//
-// Each write also checks the epoch, the fencing token of this process (node). If
-// another node has taken over this node's sagas, the writes fail with ErrFenced
-// until the node rejoins by calling Return. Each rejoining begins a new term, and
-// requests from an earlier term stay refused.
+// This file writes a Batch, and handles the failures. If one request's condition does not hold, its whole group is
+// refused. The code here then finds that request, fails it, and sends the other requests again.
 
 // entry is a write request on its way through the dispatcher. Write converts a Batch to a request, submit queues it as
 // an entry, and connection.attemptGroup writes it together with other entries and delivers the result.
@@ -61,6 +50,9 @@ func (s *SQL) Write(ctx context.Context, b *machine.Batch) error {
 	// the application.
 	r.fromRun = b.Guard != nil || b.Note != nil || b.Finish != nil
 	err = s.submit(ctx, r)
+	if errors.Is(err, ErrExists) && b.Insert != nil && b.Insert.BusinessKey != "" {
+		return s.confirmDuplicate(ctx, b.Insert, err)
+	}
 	// If this node has adopted the saga from another node, the restart completes the
 	// adoption.
 	if err == nil && b.Restart != nil {

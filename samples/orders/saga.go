@@ -70,6 +70,7 @@ func newOrderSaga(services *serviceClient, expiry time.Duration) *saga.Flow[Orde
 
 	// An order may never read a payment that was stored for it. That happens to a second payment, and to a payment that
 	// just missed the expiry. Refund these payments.
+	flow.HandBack = []string{signalPaid} // Also refund a payment that "accept payment" refuses.
 	flow.OnUnreadSignal = func(ctx context.Context, s saga.UnreadSignal) error {
 		if s.Name != signalPaid {
 			return nil // a cancellation that came after the payment has no effect

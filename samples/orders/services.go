@@ -97,8 +97,7 @@ func (s *services) release(ctx context.Context, tx *sql.Tx, o Order) error {
 	return s.record(ctx, tx, "release", o.ID)
 }
 
-// accept records that an order has used a payment. It must never refuse: the engine does not undo a refused step, so
-// the payment would not be refunded.
+// accept records that an order has used a payment.
 func (s *services) accept(ctx context.Context, tx *sql.Tx, p Payment) error {
 	return s.record(ctx, tx, "accept", p.ID)
 }

@@ -17,7 +17,7 @@ import (
 // core packages' tests already run under the race detector.
 var peripheral = []string{
 	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/coexist", "test/commands", "test/differential",
-	"test/failover", "test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/tenants", "test/upgrade",
+	"test/failover", "test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/settings", "test/sharding", "test/tenants", "test/upgrade",
 }
 
 // splitCore splits packages into the core, which make integration tests with the race detector, and the rest. A

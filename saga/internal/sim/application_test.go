@@ -148,6 +148,9 @@ var (
 	items = []string{"hat", "cap", "tie"}
 )
 
+// maxSignals is more than any script waits for.
+const maxSignals = 64
+
 // install registers the code of this process's build with its engine.
 func (p *process) install(ctx context.Context) error {
 	plan := &p.world.plan
@@ -161,6 +164,9 @@ func (p *process) install(ctx context.Context) error {
 		flow.Timeout = plan.flowTimeouts[n]
 		if plan.preset2 {
 			flow.OnUnreadSignal = p.handleUnread
+			for n := range maxSignals {
+				flow.HandBack = append(flow.HandBack, fmt.Sprint("signal", n+1))
+			}
 		}
 		p.flows[name] = flow
 		if err := p.engine.Register(ctx, flow); err != nil {

@@ -52,11 +52,8 @@ func (w *world) missingFollowUp(o *order) string {
 		return ""
 	}
 	for _, s := range o.signals {
-		delivered := slices.ContainsFunc(o.root.rows, func(r *row) bool {
-			return r.kind == history.Wait && r.name == s.name && r.status == machine.Succeeded
-		})
-		if !s.acknowledged.IsZero() && !delivered && !s.handled {
-			return "lost the acknowledged signal " + s.name
+		if fault := o.signalFault(s); fault != "" {
+			return fault + " " + s.name
 		}
 	}
 	failed := o.root.failedSteps()
@@ -64,6 +61,32 @@ func (w *world) missingFollowUp(o *order) string {
 		if e.done && !e.undone && slices.Contains(failed, e.step) {
 			return "not undone its step in doubt, " + e.step
 		}
+	}
+	return ""
+}
+
+// signalFault describes how an ended saga has lost a signal or used it twice, or returns "".
+func (o *order) signalFault(s *signal) string {
+	wait := slices.IndexFunc(o.root.rows, func(r *row) bool {
+		return r.kind == history.Wait && r.name == s.name && r.status == machine.Succeeded
+	})
+	if wait < 0 {
+		if !s.acknowledged.IsZero() && !s.handled {
+			return "lost the acknowledged signal"
+		}
+		return ""
+	}
+	// Every step has an undo. In a script with a group, a later row may be that of an unrelated branch.
+	mayBeCovered := slices.ContainsFunc(o.root.rows[wait:], func(r *row) bool {
+		return (r.kind == history.Step || r.kind == history.Child) && r.undoes == "" && r.status != machine.Failed
+	})
+	sequential := !slices.ContainsFunc(o.script.Actions, func(a action) bool { return a.Group != nil })
+	undone := o.root.compensation != "" || o.root.status == machine.Failed
+	switch {
+	case undone && !mayBeCovered && !s.handled:
+		return "neither undone nor handed back the received signal"
+	case s.handled && (!undone || (mayBeCovered && sequential)):
+		return "both used and handed back the signal"
 	}
 	return ""
 }

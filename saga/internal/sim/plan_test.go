@@ -160,8 +160,7 @@ func (o *order) newStep() action {
 	return action{Step: name}
 }
 
-// drawActions draws n random actions for a script. Only the outermost saga waits for signals, because signals do not
-// reach nested sagas.
+// drawActions draws n random actions for a script. Only the outermost saga waits for signals.
 func (w *world) drawActions(o *order, n, depth int, outermost bool) (actions []action) {
 	for range n {
 		var a action

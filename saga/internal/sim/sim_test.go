@@ -57,7 +57,7 @@ func run(t *testing.T, seed uint64) (result *transcript) {
 var situations = []string{
 	"a kill", "a freeze", "a deploy", "an outage of the log", "an outage of the coordinator", "a signal is delivered", "a timer fires",
 	"a saga changes its node", "a running saga's rollback is accepted", "a saga times out after more than a month",
-	"the coordinator times out early", "a compensation reuses its row", "a saga waits after Forward",
+	"the coordinator times out early", "a compensation reuses its row",
 	"a step in code is retried", "a saga succeeds in spite of a failed step", "an unread signal is handled",
 	"a crowd", "a connection stalls", "the winner of a race fails",
 	"a success of loan", "a rollback of loan", "a success of trip", "a rollback of trip", "a success of basket", "a rollback of basket",
@@ -119,6 +119,18 @@ func TestRareWorlds(t *testing.T) {
 	} {
 		requireNoViolation(t, seed, run(t, seed))
 	}
+}
+
+// A sample can lack this situation, so the test searches for a world that has it.
+func TestASagaThatWaitsAfterForward(t *testing.T) {
+	for seed := uint64(150); seed < 1000; seed++ {
+		result := run(t, seed)
+		requireNoViolation(t, seed, result)
+		if result.seen["a saga waits after Forward"] > 0 {
+			return
+		}
+	}
+	t.Error("it never happened")
 }
 
 // Each of these crowded worlds has found a bug in the hand-over of sagas.

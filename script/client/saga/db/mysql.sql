@@ -19,13 +19,14 @@ CREATE TABLE IF NOT EXISTS seata_state_machine_def (
 ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4;
 
 -- status, compensation_status: RU running, SU succeeded, FA failed, UN unknown, SK skipped
+-- The collations, for MariaDB and for MySQL, keep keys such as order-aB and order-Ab apart.
 CREATE TABLE IF NOT EXISTS seata_state_machine_inst (
     id                  VARCHAR(128) NOT NULL,
     machine_id          VARCHAR(32) NOT NULL,
-    tenant_id           VARCHAR(32) NOT NULL,
+    tenant_id           VARCHAR(32) /*M!100202 COLLATE utf8mb4_nopad_bin */ /*!80017 COLLATE utf8mb4_0900_bin */ NOT NULL,
     parent_id           VARCHAR(128),
     gmt_started         DATETIME(3) NOT NULL,
-    business_key        VARCHAR(48),
+    business_key        VARCHAR(48) /*M!100202 COLLATE utf8mb4_nopad_bin */ /*!80017 COLLATE utf8mb4_0900_bin */,
     start_params        TEXT,
     gmt_end             DATETIME(3),
     excep               BLOB,
