@@ -24,11 +24,11 @@ type proxied struct {
 
 func (c proxied) Write(packet []byte) (int, error) {
 	const sequence, command, query = 3, 4, 3 // the offsets of two header bytes, and the code of COM_QUERY
-	first, _, several := bytes.Cut(packet, []byte(";"))
-	if !several || packet[sequence] != 0 || packet[command] != query {
+	end := bytes.IndexByte(packet[command:], ';') // The length in the header can have the same value.
+	if end < 0 || packet[sequence] != 0 || packet[command] != query {
 		return c.TCPConn.Write(packet)
 	}
-	first = slices.Clone(first)
+	first := slices.Clone(packet[:command+end])
 	size := len(first) - command
 	first[0], first[1], first[2] = byte(size), byte(size>>8), byte(size>>16)
 	return len(packet), c.instead(c.TCPConn, first)

@@ -27,7 +27,7 @@ func (d *Dialect) SessionSetup(synced bool) string {
 
 // probeAutocommit makes the statements of internal sessions commit by themselves, whatever the server's defaults are.
 func (d *Dialect) probeAutocommit(ctx context.Context, s dialect.Session) {
-	if unusual, _ := dialect.QueryText(ctx, s, "SELECT @@completion_type <> 'NO_CHAIN' OR NOT @@autocommit"); unusual != "1" {
+	if unusual, _ := dialect.QueryText(ctx, s, "SELECT @@completion_type <> 'NO_CHAIN' OR @@autocommit = FALSE"); unusual != "1" {
 		return
 	}
 	if _, err := s.Exec(ctx, "SET "+ownsql.MySQLSession); err == nil {
