@@ -83,7 +83,7 @@ func (o *order) signalFault(s *signal) string {
 	sequential := !slices.ContainsFunc(o.script.Actions, func(a action) bool { return a.Group != nil })
 	undone := o.root.compensation != "" || o.root.status == machine.Failed
 	switch {
-	case undone && !mayBeCovered && !s.handled:
+	case undone && !mayBeCovered && !s.handled && !s.acknowledged.IsZero(): // After ErrEnded, the sender refunds.
 		return "neither undone nor handed back the received signal"
 	case s.handled && (!undone || (mayBeCovered && sequential)):
 		return "both used and handed back the signal"
