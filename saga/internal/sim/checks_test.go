@@ -80,10 +80,12 @@ func (o *order) signalFault(s *signal) string {
 	mayBeCovered := slices.ContainsFunc(o.root.rows[wait:], func(r *row) bool {
 		return (r.kind == history.Step || r.kind == history.Child) && r.undoes == "" && r.status != machine.Failed
 	})
+	// A nested saga that has failed may have undone steps of its own.
+	calledNested := slices.ContainsFunc(o.root.rows[wait:], func(r *row) bool { return r.kind == history.Child && r.undoes == "" })
 	sequential := !slices.ContainsFunc(o.script.Actions, func(a action) bool { return a.Group != nil })
 	undone := o.root.compensation != "" || o.root.status == machine.Failed
 	switch {
-	case undone && !mayBeCovered && !s.handled && !s.acknowledged.IsZero(): // After ErrEnded, the sender refunds.
+	case undone && !mayBeCovered && !calledNested && !s.handled && !s.acknowledged.IsZero(): // After ErrEnded, the sender refunds.
 		return "neither undone nor handed back the received signal"
 	case s.handled && (!undone || (mayBeCovered && sequential)):
 		return "both used and handed back the signal"
