@@ -23,7 +23,7 @@ type proxied struct {
 }
 
 func (c proxied) Write(packet []byte) (int, error) {
-	const sequence, command, query = 3, 4, 3 // the offsets of two header bytes, and the code of COM_QUERY
+	const sequence, command, query = 3, 4, 3      // the offsets of two header bytes, and the code of COM_QUERY
 	end := bytes.IndexByte(packet[command:], ';') // The length in the header can have the same value.
 	if end < 0 || packet[sequence] != 0 || packet[command] != query {
 		return c.TCPConn.Write(packet)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// This file shares out the sagas that other nodes have released (see release.go). A node claims such a saga by changing
+// This file distributes the sagas that other nodes have released (see release.go). A node claims such a saga by changing
 // its owner row, in Adopt.
 //
 // When a replica shuts down, the other replicas notice its released sagas at

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file lets a node take over the sagas of one that has died. For example, if orders-1 crashes, orders-2 notices the
+// This file lets a node take over the sagas of a dead node. For example, if orders-1 crashes, orders-2 notices the
 // expired lease, changes the epoch of orders-1, and moves the owner rows to itself.
 
 // Adopt implements Store. It takes over the sagas of nodes whose lease has expired,

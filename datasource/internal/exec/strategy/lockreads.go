@@ -68,7 +68,7 @@ type Selection struct {
 }
 
 // MayGainRows reports whether an insert could change the result of a query, although the query does not name the new row
-// by key. No lock holds such an insert back.
+// by key. Row locks cannot prevent such a phantom.
 func MayGainRows(selections []*Selection) bool {
 	sel := selections[0]
 	return len(selections) > 1 || len(sel.Targets) > 1 || len(sel.Names(sel.Targets[0])) == 0
