@@ -328,9 +328,9 @@ func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
 type sessionConnector struct {
 	driver.Connector
 	setup string
-	// optionalSetup makes a cluster member's reads include the commits of the other members.
+	// clusterSetup makes a cluster member's reads include the commits of the other members.
 	// Servers that do not know these variables return an error, which is ignored.
-	optionalSetup []string
+	clusterSetup []string
 }
 
 // Connect implements driver.Connector.
@@ -359,7 +359,7 @@ func (c sessionConnector) configure(ctx context.Context, conn driver.ExecerConte
 		return err
 	}
 	const unknownVariable = 1193 // MySQL's error number
-	for _, text := range c.optionalSetup {
+	for _, text := range c.clusterSetup {
 		_, err := conn.ExecContext(ctx, text, nil)
 		if err != nil && sqlerr.MySQLNumber(err) != unknownVariable {
 			return err
