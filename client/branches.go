@@ -161,6 +161,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		req.forQiao = hinted
 	}
 
+	requested := time.Now()
 	answer, err := b.call(ctx, "register branch", req)
 	if err != nil {
 		if answer.inDoubt && kindOf(message) == kindRegister {
@@ -178,6 +179,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	// that the commit verifies.
 	if answer.fromSeata {
 		inflight.ScopeOf(ctx).Unmarked()
+		if r.Type == protocol.TypeAT && !b.c.phaseTwo.late.admit(branchListKey{r.XID, r.ResourceID}, result.BranchID, requested) {
+			return 0, fmt.Errorf("register branch: %w: the rollback of %s has begun", rm.ErrNotActive, r.XID)
+		}
 	}
 	if r.NoReads != nil {
 		*r.NoReads = !ext.ParseRegistered(answer.Head).HasReads
@@ -214,6 +218,9 @@ func (b branches) preventCommit(ctx context.Context, xid string, cause error) {
 }
 
 func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
+	if r.Status == protocol.BranchPhaseOneFailed {
+		b.c.phaseTwo.late.forget(branchListKey{r.XID, r.ResourceID}, r.ID)
+	}
 	answer, err := b.call(ctx, "report branch", request{
 		message: &protocol.BranchReport{
 			XID: r.XID, BranchID: r.ID, Status: r.Status, ResourceID: r.ResourceID,

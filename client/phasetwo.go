@@ -30,6 +30,7 @@ type dispatcher struct {
 	traces    *tracing.Branches
 	// withdraw notifies the node at the other end of conn that this process no longer serves the resource.
 	withdraw func(conn *rpc.Conn, resource string)
+	late     lateBranches
 
 	mu sync.Mutex
 	// queues maps resource ids to their queues. An idle queue is removed.
@@ -236,6 +237,12 @@ func (d *dispatcher) execute(ctx context.Context, message protocol.Message, key 
 		spanName = "qiao branch rollback"
 	default:
 		return d.resources.Handle(ctx, message)
+	}
+	if skipped := d.late.observe(message); skipped {
+		return &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{
+			TxResult: protocol.Failure(protocol.ExceptionBranchRollbackFailedRetriable, "a later branch must be rolled back first; retry the rollback"),
+			XID:      key.xid, BranchID: key.branchID, Status: protocol.BranchPhaseTwoRollbackFailedRetryable,
+		}}
 	}
 	resource, _, _ := resourceAndKeyOf(message)
 	ctx, span := d.traces.Order(ctx, spanName, key.xid, key.branchID, protocol.HideCredentials(resource))

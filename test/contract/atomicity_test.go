@@ -28,6 +28,8 @@ var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "run-in-try", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInATryKeepsNothing},
 	{name: "try-before-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(true)},
 	{name: "try-after-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(false)},
+	{name: "late-write", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(0)},
+	{name: "late-write-elsewhere", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(1)},
 	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
 }}
 

@@ -116,6 +116,14 @@
   fails: [dropped-xid]
   failure: the database has 70
 
+- case: with Seata's server, a write that races with the rollback, in Java or if another process has locked its row for the transaction
+  reason: >-
+    With a database store, that server accepts the branch, frees the row with the earlier branch, and undoes the late one only
+    minutes later. If others have changed the row by then, the rollback is stuck. Only a Go process with both branches can notice.
+  where: [{coordinator: [Seata]}]
+  fails: [late-write-elsewhere]
+  failure: the database has 70
+
 - case: local transactions with Seata's server, which fail instead of waiting
   reason: It has no queue. A local transaction that waited for long would hold database locks that a rollback needs.
   where: [{callee: [Go], coordinator: [Seata], style: [local, read-only]}]

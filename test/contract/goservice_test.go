@@ -162,6 +162,8 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 		err = i.app.RunWith(ctx, qiao.Options{Name: c.Name, Timeout: timeout, Retries: c.Retries, RepeatableRead: c.Repeatable}, block)
 	case opLocal, opReadOnly:
 		err = i.inLocalTransaction(ctx, &sql.TxOptions{ReadOnly: c.Op == opReadOnly})
+	case opIgnoreCancel:
+		err = block(context.WithoutCancel(ctx))
 	case opLoseContext:
 		err = block(context.Background())
 	case opAllowDirty:

@@ -37,13 +37,14 @@ const (
 	opTry       operation = "try"        // calls a TCC action, whose Args name its three handlers; only in Go
 
 	// These operations begin a block, in which the following commands run.
-	opGlobal      operation = "global"
-	opLocal       operation = "local"
-	opReadOnly    operation = "read-only"
-	opLoseContext operation = "lose-context" // context.Background in Go, and another thread in Java
-	opAllowDirty  operation = "allow-dirty"  // only in Go
-	opXA          operation = "xa"           // uses the XA database; only in Go
-	opSagaStep    operation = "saga-step"    // ID may name the handler of its compensation; only in Go
+	opGlobal       operation = "global"
+	opLocal        operation = "local"
+	opReadOnly     operation = "read-only"
+	opLoseContext  operation = "lose-context"  // context.Background in Go, and another thread in Java
+	opIgnoreCancel operation = "ignore-cancel" // Go only: the block continues after its caller has left, as every handler does over dubbo
+	opAllowDirty   operation = "allow-dirty"   // only in Go
+	opXA           operation = "xa"            // uses the XA database; only in Go
+	opSagaStep     operation = "saga-step"     // ID may name the handler of its compensation; only in Go
 
 	// These operations end the innermost block, or else the handler.
 	opReturn  operation = "return"
