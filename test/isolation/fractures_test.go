@@ -2,6 +2,7 @@ package isolation
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -12,7 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -102,6 +105,43 @@ func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 			assert.Contains(t, got, "run it again")
 		}
 	})
+}
+
+func TestASnapshotMayEndBetweenBranchesIfTheQueryShowsNoneOfThem(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		b.usePreset2(t)
+		ctx, end := b.begin(t)
+		defer end()
+		writer := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1")
+		between := b.snapshot(ctx, t, true)
+		defer between.Rollback()
+		run(xid.NewContext(t.Context(), writer.XID()), t, b.usual, "UPDATE account SET n = n + 30 WHERE id = 2")
+		run(xid.NewContext(t.Context(), writer.XID()), t, b.usual, "INSERT INTO account VALUES (0, 0, NULL, 5, 0)")
+		require.NoError(t, writer.Commit(t.Context()))
+
+		assert.Equal(t, "100 200", resultOf(between.QueryContext(ctx, "SELECT n FROM account WHERE id <= 2 ORDER BY id")))
+		assert.Equal(t, "300", resultOf(between.QueryContext(ctx, "SELECT sum(n) FROM account WHERE id <= 2")))
+		assert.Equal(t, "2", resultOf(between.QueryContext(ctx, "SELECT count(*) FROM account WHERE id <= 2")))
+		if got := resultOf(between.QueryContext(ctx, "SELECT n + version FROM account WHERE id <= 2 ORDER BY id")); b.driver == "mysql" {
+			assert.Equal(t, "5 101 230", got)
+		} else {
+			assert.Contains(t, got, "run it again")
+		}
+	})
+}
+
+// Preset 1 cannot tell that a function has side effects, and a restart of the local transaction would not undo them.
+func TestPreset1RunsAnUncontendedListOnce(t *testing.T) {
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	run(t.Context(), t, b.usual, "CREATE SEQUENCE tickets")
+	run(t.Context(), t, b.usual, "CREATE FUNCTION next_ticket() RETURNS bigint LANGUAGE sql AS $$ SELECT nextval('tickets') $$")
+	b.useNumbered(t, 1, datasource.Config{})
+	ctx, end := b.begin(t)
+	defer end()
+	tx, err := b.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	defer tx.Rollback()
+	assert.Equal(t, "1", resultOf(tx.QueryContext(ctx, "SELECT next_ticket() FROM account WHERE n = 100")))
 }
 
 // A search does not wait for the rows that open transactions have taken out of its condition. If it did, a worker would

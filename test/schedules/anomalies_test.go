@@ -136,7 +136,7 @@ var unprovenWait = &anomaly{
 var lateInsert = &anomaly{
 	text: "On PostgreSQL under `REPEATABLE READ`, a query that locks its rows can show a transaction's update, " +
 		"and lack a row that the same transaction has inserted after the snapshot began. " +
-		"A preset prevents that for a plain query that is the first statement of its local transaction.",
+		"Preset 2 prevents that for a plain query that is the first statement of its local transaction.",
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
 			return nil
@@ -161,8 +161,9 @@ func explainingAnomaly(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
 	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
 	locksReads := sc.settings.preset < 2 || sc.settings.sharedStore
+	keepsSnapshot := isLater || sc.settings.preset < 2
 	switch {
-	case sc.insertsLater && isLater && locksReads && s == postgreSQL && sc.level == sql.LevelRepeatableRead:
+	case sc.insertsLater && keepsSnapshot && locksReads && s == postgreSQL && sc.level == sql.LevelRepeatableRead:
 		return lateInsert
 	case sc.strict, sc.noLostUpdate, !locksReads:
 		return nil

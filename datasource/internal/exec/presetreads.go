@@ -320,8 +320,11 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 
 // needsNewSnapshot reports whether a locked query on PostgreSQL should restart its transaction. The previous holder of
 // its rows may have inserted more rows after the snapshot began, and the result would show only half of that transaction.
+//
+// Preset 1 does not restart, because it cannot tell whether a stored function has side effects.
 func (s *statement) needsNewSnapshot(call strategy.Call) bool {
-	canRenew := call.MayRunTwice && s.tx.state.Restartable() && s.tx.conn.session.KnowsOfSnapshot()
+	hasNoSideEffects := call.MayRunTwice && s.tx.conn.source.CommittedReads
+	canRenew := hasNoSideEffects && s.tx.state.Restartable() && s.tx.conn.session.KnowsOfSnapshot()
 	return canRenew && s.step.RanBeforeLocks && strategy.MayGainRows(s.step.Selections)
 }
 

@@ -5,12 +5,16 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -93,12 +97,9 @@ func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
 	if !complete {
 		return snapshotUnknown
 	}
-	if !q.mayCoverRows(records, r) { // Usually the snapshot is older than all of the writer's branches.
-		return snapshotWhole
-	}
 	visible := map[string]bool{} // the transactions whose changes the run shows
 	for _, record := range records {
-		visible[record.XID] = visible[record.XID] || q.mayCoverRows([]*undolog.Stored{record}, r)
+		visible[record.XID] = visible[record.XID] || q.mayShow(record, r)
 	}
 	probe := *r
 	probe.request.Tables = nil
@@ -109,6 +110,9 @@ func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
 		if visible[record.XID] {
 			probe.request.Branches = append(probe.request.Branches, [2]uint64{uint64(xid.ID(record.XID)), uint64(record.BranchID)})
 		}
+	}
+	if len(probe.request.Branches) == 0 { // Usually the snapshot is older than all of the writer's branches.
+		return snapshotWhole
 	}
 	// A coordinator that does not respond cannot rule a missing branch out.
 	missesBranch := func() bool { return q.ask(ctx, &probe) != nil || probe.checked.MissesBranch }
@@ -125,6 +129,34 @@ func (q *Query) probeSnapshot(ctx context.Context, r *queryRun) snapshotState {
 		return snapshotFractured
 	}
 	return snapshotUnknown
+}
+
+// mayShow reports whether the result of r may depend on a change in the undo record. An update of unused columns leaves the
+// result as it was before the writer began.
+func (q *Query) mayShow(record *undolog.Stored, r *queryRun) bool {
+	changesUsedColumn := func(row image.Row) bool {
+		return slices.ContainsFunc(row, func(field image.Field) bool { return q.mayUse(field.Name) })
+	}
+	shown := *record
+	shown.Entries = slices.DeleteFunc(slices.Clone(record.Entries), func(e undo.Entry) bool {
+		return e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, changesUsedColumn)
+	})
+	return q.mayCoverRows([]*undolog.Stored{&shown}, r)
+}
+
+// mayUse reports whether the query may use a column of this name. It leaves out primary keys, which every image has.
+func (q *Query) mayUse(column string) bool {
+	hasName := func(c schema.Column) bool { return strings.EqualFold(c.Name, column) }
+	for _, sel := range q.selections {
+		tables, _ := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
+		for _, t := range tables {
+			// A view can filter by columns that it does not expose.
+			if !t.Table.IsKey(column) && (t.View != nil || slices.ContainsFunc(t.Columns, hasName)) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // rowsGainedSinceSnapshot returns the rows that the query would find now, and that the run has not found. It returns none
