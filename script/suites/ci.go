@@ -41,7 +41,7 @@ var ciScope = scope{
 		"test/failover":              firstTierOnly,
 		"test/faults":                only("TestKillAtEveryStep"),
 		"test/sagacost":              firstTierOnly,
-		"test/settings":              except("TestEachSetting/MySQL"),
+		"test/settings":              except("TestEachSetting/MySQL", "TestAReplicaTakesLittleOfTheServersMemory/MySQL"),
 		"test/sharding":              firstTierOnly,
 		"test/tenants":               firstTierOnly,
 		"test/topologies/databases":  firstTierOnly,

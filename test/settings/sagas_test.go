@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -138,36 +139,45 @@ func (d *database) takeOverSagas(t *testing.T) {
 }
 
 func TestAReplicaTakesLittleOfTheServersMemory(t *testing.T) {
-	const limit = 20 << 20
 	onEachServer(t, mariaDB, func(t *testing.T, s server) {
-		d := s.newDatabase(t)
-		const query = "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'MEMORY_USED'"
-		used := func() (bytes int) {
-			assert.NoError(t, d.admin.QueryRow(query).Scan(&bytes))
-			return bytes
-		}
-		before := used()
-		order := threeSteps(doNothing)
-		r := d.startReplica(t, "orders", order)
-		sampling, stop := context.WithCancel(t.Context())
-		defer stop()
-		peak := make(chan int, 1)
-		go func() {
-			highest := 0
-			for ticks := time.Tick(2 * time.Millisecond); sampling.Err() == nil; <-ticks {
-				highest = max(highest, used()-before)
-			}
-			peak <- highest
-		}()
-		for _, callers := range []int{8, 32, 512} {
-			r.placeOrders(t, order, callers)
-		}
-		stop()
-		growth := <-peak
-		t.Logf("peak: %.1f MB", float64(growth)/(1<<20))
-		assert.Positive(t, growth)
-		assert.LessOrEqual(t, growth, limit)
+		s.newDatabase(t).checkPeakMemory(t, "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'MEMORY_USED'")
 	})
+	t.Run(mySQL, func(t *testing.T) {
+		d := server{mySQL, "mysql", testenv.InstrumentedMySQL}.newDatabase(t)
+		// Like MariaDB's figure, this leaves out the storage engine.
+		d.checkPeakMemory(t, "SELECT SUM(current_number_of_bytes_used) FROM performance_schema.memory_summary_global_by_event_name "+
+			"WHERE event_name LIKE 'memory/sql/%'")
+	})
+}
+
+// checkPeakMemory runs up to 512 concurrent sagas, and limits the growth of the bytes that the query returns.
+func (d *database) checkPeakMemory(t *testing.T, query string) {
+	const limit = 20 << 20
+	used := func() (bytes int) {
+		assert.NoError(t, d.admin.QueryRow(query).Scan(&bytes))
+		return bytes
+	}
+	before := used()
+	order := threeSteps(doNothing)
+	r := d.startReplica(t, "orders", order)
+	sampling, stop := context.WithCancel(t.Context())
+	defer stop()
+	peak := make(chan int, 1)
+	go func() {
+		highest := 0
+		for ticks := time.Tick(2 * time.Millisecond); sampling.Err() == nil; <-ticks {
+			highest = max(highest, used()-before)
+		}
+		peak <- highest
+	}()
+	for _, callers := range []int{8, 32, 512} {
+		r.placeOrders(t, order, callers)
+	}
+	stop()
+	growth := <-peak
+	t.Logf("peak: %.1f MB", float64(growth)/(1<<20))
+	assert.Positive(t, growth)
+	assert.LessOrEqual(t, growth, limit)
 }
 
 func TestAStartOutwaitsATableLockDespiteAStatementTimeout(t *testing.T) {

@@ -52,6 +52,23 @@ func OldestMySQL(t testing.TB) (dsn string) {
 	return oldestMySQL.database(t)
 }
 
+var instrumentedMySQL = newSharedServer(withPerformanceSchema(mySQLKind(mysqlVersion))).processLocal()
+
+// InstrumentedMySQL is like MySQL, on a server that has the performance schema, and that only this process uses.
+func InstrumentedMySQL(t testing.TB) (dsn string) {
+	t.Helper()
+	return instrumentedMySQL.database(t)
+}
+
+func withPerformanceSchema(kind serverKind) serverKind {
+	prepare := kind.prepare
+	kind.prepare = func(dir string) ([]string, error) {
+		command, err := prepare(dir)
+		return append(command, "--performance-schema=ON"), err // The last occurrence of an option counts.
+	}
+	return kind
+}
+
 // prepareMySQL creates a data directory under dir, and returns the command line that starts a server on it.
 func prepareMySQL(version, dir string) (command []string, err error) {
 	home, err := installedMySQL(version)
