@@ -65,7 +65,8 @@ The note "retrying" means that the service's engines retry a failed compensation
 "qiao saga stop" ends that. For a coordinator's retries, see "qiao tx list".
 
 A step is in doubt if it failed with an unknown outcome and was not undone, although
-its saga succeeded. A signal is unread if its saga ended without receiving it.
+its saga succeeded. A signal is unread if its saga ended without receiving it. It is
+uncovered if its saga received it, and was undone before another step with an undo began.
 --unread-signals also shows the signals that were sent to a business key and still
 wait for their saga to start, unless you give --state, --name or --in-doubt.
 
