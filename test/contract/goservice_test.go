@@ -158,8 +158,7 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 	case opTry:
 		err = i.action.Try(ctx, tccHandlers{c.Args[0].(string), c.Args[1].(string), c.Args[2].(string)})
 	case opGlobal:
-		timeout := time.Duration(c.TimeoutMillis) * time.Millisecond
-		err = i.app.RunWith(ctx, qiao.Options{Name: c.Name, Timeout: timeout, Retries: c.Retries, RepeatableRead: c.Repeatable}, block)
+		err = i.app.RunWith(ctx, optionsOf(c), block)
 	case opLocal, opReadOnly:
 		err = i.inLocalTransaction(ctx, &sql.TxOptions{ReadOnly: c.Op == opReadOnly})
 	case opIgnoreCancel:
@@ -176,6 +175,14 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 		err = fmt.Errorf("the Go service has no operation %q", c.Op)
 	}
 	return 0, err
+}
+
+func optionsOf(c command) qiao.Options {
+	o := qiao.Options{Name: c.Name, Timeout: time.Duration(c.TimeoutMillis) * time.Millisecond, Retries: c.Retries, RepeatableRead: c.Repeatable}
+	if c.RequiresNew {
+		o.Propagation = tm.RequiresNew
+	}
+	return o
 }
 
 func (i *interpreter) inLocalTransaction(ctx context.Context, opts *sql.TxOptions) error {

@@ -23,7 +23,8 @@ type command struct {
 	Name          string `json:"name,omitempty"`
 	TimeoutMillis int64  `json:"timeoutMillis,omitempty"`
 	Retries       int    `json:"retries,omitempty"`
-	Repeatable    bool   `json:"repeatable,omitempty"` // only in Go
+	Repeatable    bool   `json:"repeatable,omitempty"`  // only in Go
+	RequiresNew   bool   `json:"requiresNew,omitempty"` // only in Go
 }
 
 type operation string

@@ -91,7 +91,7 @@ func replacedValueStaysUnseen(r *run) {
 // firstQueryOfATableIsProtected reads in a replica that has never used the table. It needs both replicas, so it runs
 // before the event.
 func firstQueryOfATableIsProtected(r *run) {
-	table := r.createTable()
+	table := r.createTable("price INT DEFAULT 100")
 	holder := r.begin()
 	r.must(holder.callAt(r.replicaURL(0), r.writing(executing("UPDATE "+table+" SET price = 70 WHERE id = ?", r.id))))
 	reader := r.startReader(r.replicaURL(1), "SELECT price FROM "+table+" WHERE id = ?")

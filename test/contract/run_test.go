@@ -78,11 +78,11 @@ func (r *run) addProducts(db *database, from, to int64) {
 	r.must(db.exec("INSERT INTO product (id, code, shelf) VALUES " + strings.Join(rows, ", ")))
 }
 
-// createTable creates a table that no service has used, with the id and the price of the product.
-func (r *run) createTable() string {
+// createTable creates a table that no service has used. Its only row has the product's id, and the defaults of the columns.
+func (r *run) createTable(columns string) string {
 	table := fmt.Sprint("fee_", r.id)
-	r.must(r.stockDB.exec("CREATE TABLE " + table + " (id INT PRIMARY KEY, price INT)"))
-	r.must(r.stockDB.exec("INSERT INTO "+table+" VALUES (?, 100)", r.id))
+	r.must(r.stockDB.exec("CREATE TABLE " + table + " (id INT PRIMARY KEY, " + columns + ")"))
+	r.must(r.stockDB.exec("INSERT INTO "+table+" (id) VALUES (?)", r.id))
 	return table
 }
 

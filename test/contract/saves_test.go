@@ -19,7 +19,7 @@ const (
 	saveStock   = "UPDATE product SET stock = 110 WHERE id = ?"
 )
 
-var saves = guarantee{"No update is lost", []scenario{
+var saves = guarantee{"No update is lost", append([]scenario{
 	staleSave("stale-save", func(r *run) handler { return executing(saveStock, r.id) }),
 	staleSave("stale-save-after-second-query", func(r *run) handler {
 		return inOrder(querying(new(atomic.Int64), loadProduct, r.id), executing(saveStock, r.id))
@@ -54,7 +54,7 @@ var saves = guarantee{"No update is lost", []scenario{
 	{name: "save-after-event", states: lockFailures, spansEvent: true, run: uncontendedWrite(saveStock)},
 	{name: "busy-row", states: "reads.md#busy-rows-get-a-queue", run: everySaverOfABusyRowSucceeds},
 	{name: "shop-saves", states: noLostUpdate, run: checkSaves},
-}}
+}, indirectSaves...)}
 
 // loadThenSell returns a transaction that has loaded the product, and the result of a sale that has started since.
 // If the load has locked the row, the sale is still waiting.
@@ -183,7 +183,7 @@ func saveLosesNoOutsideWrite(replica int) func(*run) {
 }
 
 func addedColumnIsProtected(r *run) {
-	table := r.createTable()
+	table := r.createTable("price INT DEFAULT 100")
 	load := "SELECT * FROM " + table + " WHERE id = ?"
 	before := r.begin()
 	r.must(before.callAt(r.replicaURL(0), querying(new(atomic.Int64), load, r.id)))
