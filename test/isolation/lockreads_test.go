@@ -1,6 +1,7 @@
 package isolation
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -485,10 +486,16 @@ func (b *bank) deposits(t testing.TB, db *sql.DB, workers, each int, retry error
 			for i := 0; i < each; {
 				where := fmt.Sprint([]string{"id", "code"}[i%2], " = ", 1+(w*i+w+i/5)%5)
 				err := b.tm.Run(t.Context(), tm.Options{Name: "deposit", Timeout: patience}, func(ctx context.Context) error {
-					if i%5 != 4 {
-						return deposit(ctx, db, where, 1)()
+					// RowsAffected waits for the next user of a pooled connection, who may be waiting for this row.
+					conn, err := db.Conn(ctx)
+					if err != nil {
+						return err
 					}
-					return errors.Join(deposit(ctx, db, where, 10_000)(), errDeclined)
+					defer conn.Close()
+					if i%5 != 4 {
+						return deposit(ctx, conn, where, 1)()
+					}
+					return cmp.Or(deposit(ctx, conn, where, 10_000)(), errDeclined)
 				})
 				if retry == nil || !errors.Is(err, retry) {
 					assert.True(t, err == nil || errors.Is(err, errDeclined), err)
