@@ -11,6 +11,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -43,8 +44,24 @@ type DBConfig = datasource.Config
 type database struct {
 	// pool is a weak pointer, so that the pool can be freed if the application closes it. An open pool is kept alive by
 	// its own goroutine.
-	pool weak.Pointer[sql.DB]
-	mode datasource.Mode
+	pool    weak.Pointer[sql.DB]
+	mode    datasource.Mode
+	dialect ownsql.Dialect
+}
+
+// dialectOf returns the dialect of a database that the App has opened.
+func (a *App) dialectOf(db *sql.DB) (ownsql.Dialect, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.closed {
+		return 0, client.ErrClosed
+	}
+	for _, d := range a.databases {
+		if db != nil && d.pool.Value() == db {
+			return d.dialect, nil
+		}
+	}
+	return 0, errors.New("this App has not opened the database: use its OpenDB instead of sql.Open")
 }
 
 // OpenDB replaces [sql.Open]. A statement on the returned database joins the global transaction of its context, and is
@@ -68,6 +85,9 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	if cfg.Log == nil {
 		cfg.Log = a.log
 	}
+	if cfg.Dialect == 0 {
+		cfg.Dialect, _ = datasource.DialectOf(cfg.Driver) // datasource.Open reports an unknown driver.
+	}
 	db, err := a.openDataSource(ctx, cfg)
 	if errors.Is(err, datasource.ErrNoUndoTable) {
 		if createErr := a.createUndoTable(ctx, cfg); createErr != nil {
@@ -86,7 +106,8 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 		return nil, errors.Join(client.ErrClosed, db.Close())
 	}
 	a.databases = slices.DeleteFunc(a.databases, func(d database) bool { return d.pool.Value() == nil })
-	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode})
+	dialects := map[schema.Dialect]ownsql.Dialect{schema.MySQL: ownsql.MySQL, schema.PostgreSQL: ownsql.PostgreSQL, schema.SQLite: ownsql.SQLite}
+	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode, dialect: dialects[cfg.Dialect]})
 	return db, nil
 }
 
@@ -115,13 +136,6 @@ func (a *App) createUndoTable(ctx context.Context, cfg DBConfig) error {
 		defer func() { <-a.undoTableSlots }()
 	case <-ctx.Done():
 		return ctx.Err()
-	}
-	if cfg.Dialect == 0 {
-		dialect, err := datasource.DialectOf(cfg.Driver)
-		if err != nil {
-			return err
-		}
-		cfg.Dialect = dialect
 	}
 	db, err := sql.Open(cfg.Driver, cfg.DSN)
 	if err != nil {

@@ -1,16 +1,19 @@
 package qiao
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/host"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -20,8 +23,11 @@ const preset = 2
 // App is an application's connection to the coordinator, together with the databases that it has opened. Create one
 // when the process starts, and share it: it is safe for concurrent use.
 type App struct {
+	hostRef
 	client *client.Client
 	log    *slog.Logger
+	// timeout is the default timeout of a transaction.
+	timeout time.Duration
 
 	// undoTableSlots is a semaphore for the connections that create undo tables.
 	undoTableSlots chan struct{}
@@ -35,6 +41,9 @@ type App struct {
 	databases []database
 	routes    hazard.Routes
 }
+
+// hostRef lets the Setup functions of the other modes take an App. The alias keeps the embedded field unexported.
+type hostRef = host.Ref
 
 // Config holds the settings of [ConnectWith]. It needs ApplicationID, and either Addresses or Resolver. These are the
 // fields that most programs use:
@@ -80,14 +89,16 @@ func ConnectWith(ctx context.Context, cfg Config) (*App, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &App{client: c, log: cfg.Logger, undoTableSlots: make(chan struct{}, maxConcurrentCreations)}, nil
+	a := &App{client: c, log: cfg.Logger, timeout: cmp.Or(cfg.TM.Timeout, time.Minute), undoTableSlots: make(chan struct{}, maxConcurrentCreations)}
+	a.hostRef = (&host.Host{Log: a.log, RM: c.RM(), Sagas: c.Saga(), Ended: c.TM().Ended, Dialect: a.dialectOf}).Ref()
+	return a, nil
 }
 
 // Connected reports, without blocking, whether a coordinator node is connected. Use it in a readiness probe if the
 // service is useless without global transactions. A service that has other work should stay ready during an outage.
 func (a *App) Connected() bool { return a.client.Connected() }
 
-// Client returns the underlying client, which TCC, sagas and native pgx pools need. [App.Close] closes it.
+// Client returns the underlying client, which native pgx pools and unfenced TCC actions need. [App.Close] closes it.
 func (a *App) Client() *client.Client { return a.client }
 
 // Transport wraps an HTTP transport, so that a request carries the global transaction of its context to the called
@@ -116,13 +127,18 @@ func (a *App) Middleware(next http.Handler) http.Handler {
 	}), qiaohttp.Config{})
 }
 
-// Close waits for the transactions that the App has begun, disconnects, and then closes the databases of [App.OpenDB].
-// The databases come last because a rollback needs them. Shut your HTTP server down before you call Close.
+// Close stops the message relays, saga engines and clean-ups that were set up with the App. It then waits for the
+// transactions that the App has begun, disconnects, and closes the databases of [App.OpenDB]. The databases come last
+// because a rollback needs them. Shut your HTTP server down before you call Close.
 //
 // If ctx ends first, Close rolls the open transactions back and returns the context's error. So do not pass a context
 // that a shutdown signal has already cancelled. Close may be called more than once.
 func (a *App) Close(ctx context.Context) error {
+	modesErr := host.Of(a).Close(ctx)
 	err := a.client.Close(ctx)
+	if modesErr != nil {
+		err = errors.Join(modesErr, err)
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true

@@ -17,8 +17,14 @@ var (
 	// ErrCannotValidate means that a query, a called service or the coordinator cannot serve Options.RepeatableRead.
 	ErrCannotValidate = tm.ErrCannotValidate
 	// ErrOutcomeUnknown means that the commit was requested, but the response was lost. The transaction is still
-	// atomic, but it may have committed, so do not simply run it again.
+	// atomic, but it may have committed, so run it again only through a [Once].
 	ErrOutcomeUnknown = tm.ErrOutcomeUnknown
+	// ErrMismatch means that the transaction was rolled back because it held the work of a failed or repeated call. Run it
+	// again, or set Options.Retries.
+	ErrMismatch = tm.ErrMismatch
+	// ErrHeuristic means that the transaction did not end as decided, for example because a row was changed from outside
+	// and cannot be restored. An operator must repair it, so do not run it again.
+	ErrHeuristic = tm.ErrHeuristic
 )
 
 // Options holds the settings of [App.RunWith]. All fields are optional. These are the fields that most programs use:
@@ -28,7 +34,7 @@ var (
 //     60 s.
 //   - Retries is how often the function may run again, each time in a new transaction. Default 0. Anything that the
 //     function does outside of the transaction is repeated.
-//   - RetryFor selects the errors that are retried. Default: [ErrLockConflict] and [tm.ErrMismatch].
+//   - RetryFor selects the errors that are retried. Default: [ErrLockConflict] and [ErrMismatch].
 //   - RetryDelay is the mean delay before the first retry. It doubles up to six times. Default 20 ms.
 //   - RepeatableRead lets the transaction commit only if the rows that it has read are unchanged. Set Retries with it.
 //   - BusinessKey is your own name for the transaction, such as an order number, by which operators can find it.

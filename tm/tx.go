@@ -59,6 +59,7 @@ type Manager struct {
 	timeout             atomic.Int64 // default transaction timeout, as a time.Duration
 	warnUnusedOnce      sync.Once    // warns of a transaction in which nothing took part
 	warnWaitedOnce      sync.Once    // warns of a commit that had to wait for a goroutine
+	warnedRepeatedCalls sync.Map     // the set of methods for which warnOfRepeatedCall has logged
 	warnNestedRulesOnce sync.Once    // warns of a Nested error that the rollback rules let commit
 	open                *txSet
 	shutdownCause       atomic.Pointer[error] // the cause that Shutdown was given

@@ -41,6 +41,7 @@ const (
 
 	NothingTookPart Entry = "docs/errors.md#nothing-took-part"
 	LostContext     Entry = "docs/errors.md#request-without-context"
+	RepeatedCall    Entry = "docs/errors.md#repeated-call-without-a-key"
 	PoolLimit       Entry = "docs/errors.md#setmaxopenconns"
 )
 

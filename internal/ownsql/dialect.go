@@ -20,6 +20,16 @@ const (
 	SQLite
 )
 
+// Driver is the reverse of DialectOf.
+func (d Dialect) Driver() string {
+	return [...]string{MySQL: "mysql", PostgreSQL: "pgx", SQLite: "sqlite"}[d]
+}
+
+// Name returns the name under which SQL scripts for the dialect are filed.
+func (d Dialect) Name() string {
+	return [...]string{MySQL: "mysql", PostgreSQL: "postgresql", SQLite: "sqlite"}[d]
+}
+
 // DialectOf returns the dialect of the driver "mysql", "pgx" or "sqlite".
 func DialectOf(driver string) Dialect {
 	switch driver {

@@ -80,11 +80,37 @@ func (p *Pool) run(ctx context.Context, statement func(runner) error) error {
 	if !needsTx {
 		return statement(p.DB)
 	}
+	return p.inTransaction(ctx, true /* mayChain */, statement)
+}
+
+// Update runs a statement, and returns the number of rows that it has changed. It reads that number inside a transaction,
+// because RowsAffected can wait for the next user of a connection that is back in the pool.
+func (p *Pool) Update(ctx context.Context, statement string, args ...any) (changed int64, err error) {
+	mayChain, err := p.NeedsTransactions(ctx)
+	if err != nil {
+		return 0, err
+	}
+	err = p.inTransaction(ctx, mayChain, func(r runner) error {
+		result, err := r.ExecContext(ctx, p.Rebind(statement), args...)
+		if err != nil {
+			return err
+		}
+		changed, err = result.RowsAffected()
+		return err
+	})
+	return changed, err
+}
+
+// inTransaction runs statement in a transaction of its own. mayChain is the result of NeedsTransactions.
+func (p *Pool) inTransaction(ctx context.Context, mayChain bool, statement func(runner) error) error {
 	conn, err := p.DB.Conn(ctx)
 	if err != nil {
 		return err
 	}
-	defer endChain(conn)
+	defer conn.Close()
+	if mayChain {
+		defer endChain(conn)
+	}
 	tx, err := conn.BeginTx(ctx, nil)
 	if err != nil {
 		return err

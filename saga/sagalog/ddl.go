@@ -28,8 +28,7 @@ func CreateTables(ctx context.Context, db *sql.DB) error {
 	if err != nil {
 		return err
 	}
-	databaseNames := []string{mysql: "mysql", postgresql: "postgresql", sqlite: "sqlite"}
-	script, err := DDL(databaseNames[d])
+	script, err := DDL(d.Name())
 	if err != nil {
 		return err
 	}

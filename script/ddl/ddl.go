@@ -40,6 +40,23 @@ func Create(ctx context.Context, db *sql.DB, script string) error {
 	return runErr
 }
 
+// MissingTable returns the first table of a script that does not exist, or "" if all exist.
+func MissingTable(ctx context.Context, db *sql.DB, script string) (string, error) {
+	for _, statement := range Statements(script) {
+		table, _ := parseCreateTable(statement)
+		if table == "" {
+			continue
+		}
+		switch err := Ask(sqlctx.Bookkeeping(ctx), db, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
+		case sqlerr.NoTable(err):
+			return table, nil
+		case err != nil:
+			return "", fmt.Errorf("look for the table %s: %w", table, err)
+		}
+	}
+	return "", nil
+}
+
 // Ask runs a query, discards its rows, and returns its error. Callers use it to probe whether a table or column exists.
 func Ask(ctx context.Context, db *sql.DB, query string) error {
 	rows, err := db.QueryContext(ctx, query)

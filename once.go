@@ -1,0 +1,170 @@
+package qiao
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+	"unicode/utf8"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/host"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/oncetable"
+	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// These are the limits of a [Once], in bytes.
+const (
+	// MaxOnceKey limits a key.
+	MaxOnceKey = protocol.MaxBusinessKey
+	// MaxOnceResult limits a result, as JSON.
+	MaxOnceResult = 64 << 10
+)
+
+// Once runs a kind of transaction, such as placing an order, at most once for each key. T is the transaction's result.
+// Create it with [SetupOnce]. It is safe for concurrent use, and all replicas that use one database share their keys.
+type Once[T any] struct {
+	app   *App
+	table *oncetable.Table
+	cfg   OnceConfig
+}
+
+// OnceConfig holds the settings of [SetupOnceWith].
+type OnceConfig struct {
+	// Options applies to each transaction. Name is required, and keys with different names are independent. Leave out
+	// BusinessKey, Propagation, RollbackFor and NoRollbackFor.
+	Options Options
+	// Keep is how long a key and its result are kept, from the start of their transaction. Afterwards, the key runs the
+	// function again. Default 7 days.
+	Keep time.Duration
+}
+
+// SetupOnce returns a Once for the transactions with the given name, such as "place-order". It keeps their keys and
+// results in db, which must come from [App.OpenDB]. It creates the table qiao_once if that is missing, and deletes expired
+// keys until the App is closed.
+func SetupOnce[T any](ctx context.Context, app *App, db *sql.DB, name string) (*Once[T], error) {
+	return SetupOnceWith[T](ctx, app, db, OnceConfig{Options: Options{Name: name}})
+}
+
+// SetupOnceWith is like [SetupOnce], with further settings.
+func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceConfig) (*Once[T], error) {
+	switch opts := cfg.Options; {
+	case opts.Name == "":
+		return nil, errors.New("set up Once: give the transaction a name, such as place-order")
+	case opts.BusinessKey != "" || opts.Propagation != tm.Required || len(opts.RollbackFor)+len(opts.NoRollbackFor) > 0:
+		return nil, fmt.Errorf("set up Once %q: leave out BusinessKey, Propagation, RollbackFor and NoRollbackFor", opts.Name)
+	case cfg.Keep < 0:
+		return nil, fmt.Errorf("set up Once %q: Keep is %v; leave it out for 7 days", opts.Name, cfg.Keep)
+	}
+	cfg.Keep = cmp.Or(cfg.Keep, 7*24*time.Hour)
+	cfg.Options.Propagation = tm.Nested // A failed function must not leave its key to a caller that ignores the error.
+	table, err := oncetable.Open(ctx, host.Of(app), db)
+	if err != nil {
+		return nil, fmt.Errorf("set up Once %q: %w", cfg.Options.Name, err)
+	}
+	return &Once[T]{app: app, table: table, cfg: cfg}, nil
+}
+
+// Run calls fn in a global transaction, as [App.Run] does, unless a transaction with this key has committed. In that
+// case it returns the stored result. If another call with the key is running, in any replica, Run waits for its outcome.
+// After a rollback, the key is free again.
+//
+// So it is always safe to call Run again after an error, including [ErrOutcomeUnknown]. If the other call is still
+// undecided after the transaction's timeout, the error matches [ErrLockConflict].
+//
+// The key is UTF-8 of 1 to [MaxOnceKey] bytes, and compares exactly. It also becomes the transaction's business key. The
+// result is stored as JSON, and every caller gets the decoded value. A result that cannot be stored rolls back.
+//
+// If ctx carries a transaction, fn joins it, and an error of fn rolls that whole transaction back.
+func (o *Once[T]) Run(ctx context.Context, key string, fn func(ctx context.Context) (T, error)) (T, error) {
+	var result T
+	name := o.cfg.Options.Name
+	if key == "" || len(key) > MaxOnceKey || !utf8.ValidString(key) {
+		return result, fmt.Errorf("run %q once: the key %.40q has %d bytes; want UTF-8 of 1 to %d bytes", name, key, len(key), MaxOnceKey)
+	}
+	entry := o.table.Entry(name, key)
+	giveUp := time.Now().Add(cmp.Or(o.cfg.Options.Timeout, o.app.timeout))
+	for round := 0; ; round++ {
+		stored, state, err := entry.Read(ctx)
+		if err != nil {
+			return result, fmt.Errorf("run %q once for the key %q: %w", name, key, err)
+		}
+		if state == oncetable.Free {
+			if stored, err = o.runIfFree(ctx, key, entry, fn); err != nil {
+				return result, err
+			}
+		}
+		if stored != nil {
+			if err := exactjson.Unmarshal(stored, &result); err != nil {
+				return result, fmt.Errorf("run %q once: the key %q has committed, but its stored result does not fit the type %T: %w", name, key, result, err)
+			}
+			return result, nil
+		}
+		if time.Now().After(giveUp) {
+			return result, fmt.Errorf("run %q once: %w: another call with the key %q is still undecided; call again later", name, ErrLockConflict, key)
+		}
+		if err := sleep.For(ctx, backoff.Delay(round, 2*time.Millisecond, 200*time.Millisecond)); err != nil {
+			return result, fmt.Errorf("run %q once: wait for another call with the key %q: %w", name, key, err)
+		}
+	}
+}
+
+// runIfFree takes the key, calls fn and stores its result, all in one transaction. It returns the stored result, or nil
+// if another call has taken the key first.
+func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Entry, fn func(context.Context) (T, error)) (stored []byte, err error) {
+	opts := o.cfg.Options
+	opts.BusinessKey = key
+	ctx = inflight.WithRepeatedCall(ctx, "") // The key makes a repeated call harmless.
+	err = o.app.RunWith(ctx, opts, func(ctx context.Context) error {
+		stored = nil
+		if err := requireBranches(ctx); err != nil {
+			return fmt.Errorf("run %q once: %w", opts.Name, err)
+		}
+		expires := time.Now().Add(o.cfg.Keep)
+		if taken, err := entry.Take(ctx, expires); err != nil || !taken {
+			return err
+		}
+		result, err := fn(ctx)
+		if err != nil {
+			return err
+		}
+		if stored, err = encodeResult(result); err != nil {
+			return fmt.Errorf("run %q once: %w", opts.Name, err)
+		}
+		return entry.Store(ctx, expires, stored)
+	})
+	return stored, err
+}
+
+// requireBranches returns an error unless a rollback would undo the writes of ctx, and so free the key.
+func requireBranches(ctx context.Context) error {
+	switch xid.ActiveType(ctx) {
+	case "":
+		return fmt.Errorf("%w, and a degraded client cannot roll a key back", ErrUnavailable)
+	case xid.TypeTCC, xid.TypeSaga:
+		return errors.New("a rollback would not free a key that is taken in a TCC try; use a fenced action there")
+	}
+	return nil
+}
+
+// encodeResult returns the JSON of result. It fails if later callers could not get the result back.
+func encodeResult[T any](result T) ([]byte, error) {
+	text, err := exactjson.Marshal(result)
+	if err == nil {
+		err = exactjson.Unmarshal(text, new(T))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the result cannot be stored as JSON: %w", err)
+	}
+	if len(text) > MaxOnceResult {
+		return nil, fmt.Errorf("the result has %d bytes of JSON, and at most %d are stored; return an ID instead", len(text), MaxOnceResult)
+	}
+	return text, nil
+}

@@ -1,0 +1,147 @@
+package qiao_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/rm/tcc/fence"
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+func noWork(context.Context, *sql.Tx, int) error { return nil }
+
+func discard(context.Context, []outbox.Message) error { return nil }
+
+// useEveryMode places an order that has a row, a TCC action and a message, which starts a saga. It creates only its own table.
+func useEveryMode(t *testing.T, cfg qiao.DBConfig) {
+	ctx := t.Context()
+	q := connect(t, qiao.Config{Addresses: []string{servertest.Start(t)}})
+	db, err := q.OpenDBWith(ctx, cfg)
+	require.NoError(t, err)
+	_, err = db.Exec("CREATE TABLE orders (id INT PRIMARY KEY)")
+	require.NoError(t, err)
+
+	events := make(chan string, 10)
+	grant, err := fence.Setup(ctx, q, db, fence.Action[int]{Name: "grant", Try: noWork, Cancel: noWork,
+		Confirm: func(context.Context, *sql.Tx, int) error {
+			events <- "confirmed"
+			return nil
+		}})
+	require.NoError(t, err)
+	ship := saga.Code("ship", "1", func(c *saga.Context, order string) (int, error) {
+		return saga.Step(c, "ship", func(context.Context) (int, error) {
+			events <- "shipped " + order
+			return 0, nil
+		}, nil)
+	})
+	engine, err := saga.Setup(ctx, q, db, ship)
+	require.NoError(t, err)
+	inbox, err := outbox.SetupInbox(ctx, q, db, "shipping", time.Hour)
+	require.NoError(t, err)
+	out, err := outbox.Setup(ctx, q, db, func(ctx context.Context, messages []outbox.Message) error {
+		_, err := ship.StartOnce(ctx, engine, messages[0].Key, messages[0].Key)
+		return err
+	})
+	require.NoError(t, err)
+
+	require.NoError(t, q.Run(ctx, "order", func(ctx context.Context) error {
+		_, err := db.ExecContext(ctx, "INSERT INTO orders VALUES (1)")
+		return errors.Join(err, grant.Try(ctx, 5), out.Put(ctx, db, outbox.Message{Topic: "orders", Key: "order-1", Due: time.Now()}))
+	}))
+	assert.ElementsMatch(t, []string{"confirmed", "shipped order-1"}, []string{<-events, <-events})
+	applied, err := inbox.Apply(ctx, "m1", func(*sql.Tx) error { return nil })
+	require.NoError(t, err)
+	assert.True(t, applied)
+
+	require.NoError(t, q.Close(ctx))
+	_, err = outbox.Setup(ctx, q, db, discard)
+	assert.ErrorContains(t, err, "closed")
+}
+
+func TestEveryModeStartsWithOneCall(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) { useEveryMode(t, qiao.DBConfig{Driver: driver, DSN: dsn}) })
+	t.Run("XA", func(t *testing.T) {
+		useEveryMode(t, qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
+	})
+}
+
+func TestSetupNeedsNoCoordinatorButTheAppsOwnDatabase(t *testing.T) {
+	q := connect(t, qiao.Config{Addresses: []string{testenv.FreeAddress(t)}})
+	setUp := func(db *sql.DB) []error {
+		ctx := t.Context()
+		_, tccErr := fence.Setup(ctx, q, db, fence.Action[int]{Name: "grant", Try: noWork, Confirm: noWork, Cancel: noWork})
+		_, outboxErr := outbox.Setup(ctx, q, db, discard)
+		_, sagaErr := saga.Setup(ctx, q, db)
+		_, onceErr := qiao.SetupOnce[int](ctx, q, db, "order")
+		return []error{tccErr, outboxErr, sagaErr, onceErr}
+	}
+	dsn := testenv.SQLite(t)
+	plain, err := sql.Open("sqlite", dsn)
+	require.NoError(t, err)
+	defer plain.Close()
+	for _, err := range setUp(plain) {
+		assert.ErrorContains(t, err, "use its OpenDB")
+	}
+	assert.NoError(t, errors.Join(setUp(openOrders(t, q, "sqlite", dsn))...))
+}
+
+// Two replicas on one machine must not fence each other off, and Close must let a running step finish its transaction.
+func TestCloseFinishesAStepAndHandsItsSagaOver(t *testing.T) {
+	coordinator, dsn := servertest.Start(t), testenv.SQLite(t)
+	inStep, proceed := make(chan struct{}), make(chan struct{})
+	replica := func() (*qiao.App, *saga.Engine, *saga.Flow[int, int]) {
+		q := connect(t, qiao.Config{Addresses: []string{coordinator}})
+		db, err := q.OpenDB(t.Context(), "sqlite", dsn)
+		require.NoError(t, err)
+		_, err = db.Exec("CREATE TABLE IF NOT EXISTS orders (id INT PRIMARY KEY)")
+		require.NoError(t, err)
+		flow := saga.Code("order", "1", func(c *saga.Context, _ int) (int, error) {
+			_, err := saga.Step(c, "store", func(ctx context.Context) (int, error) {
+				close(inStep)
+				<-proceed
+				return 0, q.Run(ctx, "store", func(ctx context.Context) error {
+					_, err := db.ExecContext(ctx, "INSERT INTO orders VALUES (1)")
+					return err
+				})
+			}, nil)
+			if err != nil {
+				return 0, err
+			}
+			return saga.Await[int](c, "paid", 0)
+		})
+		engine, err := saga.Setup(t.Context(), q, db, flow)
+		require.NoError(t, err)
+		return q, engine, flow
+	}
+	old, oldEngine, oldFlow := replica()
+	_, engine, flow := replica()
+	_, err := oldFlow.StartOnce(t.Context(), oldEngine, "order-1", 0)
+	require.NoError(t, err)
+	<-inStep
+	closed := make(chan error)
+	go func() { closed <- old.Close(t.Context()) }()
+	require.Eventually(t, func() bool {
+		_, err := oldFlow.Start(t.Context(), oldEngine, 0, saga.StartOptions{BusinessKey: "order-1"})
+		return errors.Is(err, saga.ErrClosed)
+	}, time.Minute, time.Millisecond)
+	close(proceed)
+	require.NoError(t, <-closed)
+
+	require.NoError(t, engine.SignalByKey(t.Context(), "order-1", "paid", 42, saga.SignalOptions{}))
+	started, err := flow.StartOnce(t.Context(), engine, "order-1", 0)
+	require.NoError(t, err)
+	paid, err := started.Wait(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, 42, paid)
+}
