@@ -18,10 +18,10 @@ import (
 
 // genFlags holds the flags of "qiao gen tcc".
 type genFlags struct {
-	interfaceName string // --type; empty selects all interfaces
-	outFile       string
-	check         bool
-	asJSON        bool
+	options actiongen.Options
+	outFile string
+	check   bool
+	asJSON  bool
 }
 
 func newGenCommand() *cobra.Command {
@@ -57,8 +57,9 @@ transactions. Without FILE, it reads $GOFILE, which go generate sets. For exampl
   	CancelOrder(ctx context.Context, order Order) error
   }
 
-This generates RegisterStock(ctx, client.RM(), stock), which returns a StockActions with the
-methods Reserve and Order. An annotation takes these keys:
+With --setup, this generates SetupStock(ctx, q, stock), which returns a StockActions with the
+methods Reserve and Order. Without it, you get only RegisterStock, for package client.
+An annotation takes these keys:
 
   name                                    the name of the action
   confirm, cancel                         the methods that finish a TCC action
@@ -66,10 +67,11 @@ methods Reserve and Order. An annotation takes these keys:
   try-timeout, call-timeout               the timeout of phase one (the annotated method)
   timeout, attempts, wait, give-up-after  the timeout and retries of phase two
 
-Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once.`,
-		Example: `  //go:generate go run github.com/qiao-tx/qiao/cmd/qiao gen tcc
-  qiao gen tcc stock.go              # writes stock_tcc.go
-  qiao gen tcc --check stock.go      # fails when stock_tcc.go is stale`,
+Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once. The
+Setup function then also takes their database, and creates the fence's table in it.`,
+		Example: `  //go:generate qiao gen tcc --setup
+  qiao gen tcc --setup stock.go          # writes stock_tcc.go
+  qiao gen tcc --setup --check stock.go  # fails when stock_tcc.go is stale`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return usageError{fmt.Errorf("%s takes one file; run it for each, or by go generate", cmd.CommandPath())}
@@ -88,7 +90,8 @@ Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once.
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.interfaceName, "type", "", "generate code only for this `interface`")
+	flags.BoolVar(&f.options.Setup, "setup", false, "also generate a Setup function that takes a *qiao.App")
+	flags.StringVar(&f.options.Only, "type", "", "generate code only for this `interface`")
 	flags.StringVar(&f.outFile, "out", "", "the `file` to write, or - for standard output (default: stock_tcc.go for stock.go)")
 	flags.BoolVar(&f.check, "check", false, "write nothing, and fail if the generated file is out of date")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result, or the errors in the source, as one JSON object")
@@ -109,7 +112,7 @@ func (f *genFlags) run(file string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	generated, err := actiongen.Generate(file, text, f.interfaceName)
+	generated, err := actiongen.Generate(file, text, f.options)
 	var problems actiongen.Problems
 	if errors.As(err, &problems) && f.asJSON {
 		return errors.Join(printJSON(out, genReport{Errors: problems}), fmt.Errorf("%s: %d problems", file, len(problems)))

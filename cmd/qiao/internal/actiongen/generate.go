@@ -42,17 +42,27 @@ type Action struct {
 	Fenced    bool   `json:"fenced"`
 }
 
+// Options selects what Generate writes.
+type Options struct {
+	// Only, if it is not empty, names the one interface to generate code for.
+	Only string
+	// Setup adds a function such as SetupStock, which takes a *qiao.App.
+	Setup bool
+}
+
 // Generate returns the code for the annotated interfaces of a Go file. text is the file's content, and name is the file
-// name to show in messages and in the generated code. If only is not empty, all interfaces with other names are
-// ignored. If the source has mistakes, the error is of type Problems.
-func Generate(name string, text []byte, only string) (*Result, error) {
-	s, err := parse(name, text, only)
+// name to show in messages and in the generated code. If the source has mistakes, the error is of type Problems.
+func Generate(name string, text []byte, opts Options) (*Result, error) {
+	s, err := parse(name, text, opts.Only)
 	if err != nil {
 		return nil, err
 	}
 	w := &writer{source: s, usedPackages: map[string]bool{"context": true}}
 	for i := range s.interfaces {
 		w.writeInterface(&s.interfaces[i])
+		if opts.Setup {
+			w.writeSetup(&s.interfaces[i])
+		}
 	}
 	if len(s.problems) > 0 {
 		return nil, s.problems
@@ -85,7 +95,6 @@ func (w *writer) printf(format string, args ...any) { fmt.Fprintf(&w.body, forma
 // writeInterface writes the code for one interface: a proxy type, the argument structs, the Register function and the
 // proxy's methods.
 func (w *writer) writeInterface(i *annotatedInterface) {
-	fenced := slices.ContainsFunc(i.actions, func(a action) bool { return a.fenced })
 	w.usedPackages["rm"] = true
 	proxy := i.name + "Actions"
 	w.printf("\n// %s calls a %s inside of global transactions: each call is a branch, whose\n", proxy, i.name)
@@ -100,7 +109,7 @@ func (w *writer) writeInterface(i *annotatedInterface) {
 		w.writeArgument(i, a)
 	}
 	var fenceParam, fenceDoc string
-	if fenced {
+	if i.fenced() {
 		w.usedPackages["fence"] = true
 		fenceParam = "f *fence.Fence, "
 		fenceDoc = "; f fences them"
@@ -116,6 +125,28 @@ func (w *writer) writeInterface(i *annotatedInterface) {
 	for _, a := range i.actions {
 		w.writeMethod(i, a)
 	}
+}
+
+// fenced reports whether any action of the interface needs a fence.
+func (i *annotatedInterface) fenced() bool {
+	return slices.ContainsFunc(i.actions, func(a action) bool { return a.fenced })
+}
+
+// writeSetup writes the function that registers an interface's actions with an App.
+func (w *writer) writeSetup(i *annotatedInterface) {
+	w.usedPackages["qiao"] = true
+	name := exported(i.name)
+	w.printf("\n// Setup%s registers the actions of s with q. Call it once, when the process\n", name)
+	w.printf("// starts, even if the process never calls them.\n")
+	if !i.fenced() {
+		w.printf("func Setup%s(ctx context.Context, q *qiao.App, s %s) (*%sActions, error) {\n", name, i.name, i.name)
+		w.printf("\treturn Register%s(ctx, q.Client().RM(), s)\n}\n", name)
+		return
+	}
+	w.printf("// The actions work in db, which must come from q.OpenDB.\n")
+	w.printf("func Setup%s(ctx context.Context, q *qiao.App, db *sql.DB, s %s) (*%sActions, error) {\n", name, i.name, i.name)
+	w.printf("\tf, err := fence.Open(ctx, q, db)\n\tif err != nil {\n\t\treturn nil, err\n\t}\n")
+	w.printf("\treturn Register%s(ctx, q.Client().RM(), f, s)\n}\n", name)
 }
 
 // handleField returns the name of the proxy's field that holds an action's handle.

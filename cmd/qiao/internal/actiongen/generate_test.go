@@ -40,7 +40,7 @@ func TestGeneratedCode(t *testing.T) {
 		t.Run(filepath.Base(source), func(t *testing.T) {
 			text, err := os.ReadFile(source)
 			require.NoError(t, err)
-			made, err := actiongen.Generate(source, text, "")
+			made, err := actiongen.Generate(source, text, actiongen.Options{})
 			require.NoError(t, err)
 			golden(t, strings.TrimSuffix(source, ".go")+"_tcc.go", made.Code)
 		})
@@ -58,13 +58,13 @@ func TestGeneratedCode(t *testing.T) {
 func TestActionsAreReported(t *testing.T) {
 	text, err := os.ReadFile("testdata/ok/fenced/fenced.go")
 	require.NoError(t, err)
-	made, err := actiongen.Generate("fenced.go", text, "Account")
+	made, err := actiongen.Generate("fenced.go", text, actiongen.Options{Only: "Account"})
 	require.NoError(t, err)
 	assert.Equal(t, []actiongen.Action{
 		{Kind: "tcc", Name: "debit", Interface: "Account", Method: "Freeze", Fenced: true},
 		{Kind: "compensation", Name: "bonus", Interface: "Account", Method: "Bonus", Fenced: true},
 	}, made.Actions)
-	_, err = actiongen.Generate("fenced.go", text, "Other")
+	_, err = actiongen.Generate("fenced.go", text, actiongen.Options{Only: "Other"})
 	assert.ErrorContains(t, err, "there is no interface Other")
 }
 
@@ -76,7 +76,7 @@ func TestProblems(t *testing.T) {
 		t.Run(filepath.Base(source), func(t *testing.T) {
 			text, err := os.ReadFile(source)
 			require.NoError(t, err)
-			_, err = actiongen.Generate(filepath.Base(source), text, "")
+			_, err = actiongen.Generate(filepath.Base(source), text, actiongen.Options{})
 			var problems actiongen.Problems
 			require.ErrorAs(t, err, &problems)
 			golden(t, strings.TrimSuffix(source, ".go")+".txt", []byte(problems.Error()+"\n"))
@@ -96,7 +96,7 @@ func FuzzGenerate(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		_, err := actiongen.Generate("f.go", []byte(text), "")
+		_, err := actiongen.Generate("f.go", []byte(text), actiongen.Options{})
 		if err != nil {
 			require.ErrorAs(t, err, new(actiongen.Problems))
 		}

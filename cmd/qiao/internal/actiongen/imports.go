@@ -17,6 +17,7 @@ var generatorImports = map[string]string{
 	"context":      "context",
 	"sql":          "database/sql",
 	"time":         "time",
+	"qiao":         "github.com/qiao-tx/qiao",
 	"rm":           "github.com/qiao-tx/qiao/rm",
 	"tcc":          "github.com/qiao-tx/qiao/rm/tcc",
 	"fence":        "github.com/qiao-tx/qiao/rm/tcc/fence",

@@ -3,7 +3,7 @@ package stock
 
 import "context"
 
-//go:generate go run github.com/qiao-tx/qiao/cmd/qiao gen tcc
+//go:generate qiao gen tcc
 
 // Stock keeps goods.
 type Stock interface {
