@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -51,6 +52,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
 
+	callfault.Begun(ctx, result.XID)
 	begun := ext.ParseBegun(answer.Head)
 	if longTimeout.Valid {
 		t.c.timeoutWarnings.warn(t.c.log, name, timeout, begun.Timeout)
@@ -133,7 +135,7 @@ func (t transactions) RollbackTelling(ctx context.Context, id string) (status pr
 	maxWait := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
 	answer, status, err := t.sendDecision(ctx, "rollback", request{
 		message: &protocol.GlobalRollback{Global: protocol.Global{XID: id}}, xid: id,
-		head: ext.Rollback{Late: tm.TookTooLong(ctx), Cause: txlabel.Cause.From(ctx)}.Head(),
+		head: ext.Rollback{Late: tm.TookTooLong(ctx), Cause: txlabel.Cause.From(ctx), FailedCall: ext.FailedCall(txlabel.FailedCall.From(ctx))}.Head(),
 	}, maxWait)
 	if err != nil {
 		return status, nil, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backlog"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -111,7 +112,11 @@ func StartRelay(o *Outbox, cfg RelayConfig) (*Relay, error) {
 	}
 	ctx, abort := context.WithCancel(withoutGlobalTx(context.Background()))
 	r.abort = abort
-	go r.run(ctx)
+	forget := callfault.AddRelay(o.countUnsent) // This matters only in tests.
+	go func() {
+		defer forget()
+		r.run(ctx)
+	}()
 	return r, nil
 }
 

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/ownsql"
 )
 
@@ -172,7 +174,10 @@ func (r *Relay) send(ctx context.Context, messages []Message, onOverdue func()) 
 			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
 		}
 	}()
-	return r.cfg.Send(ctx, messages)
+	for _, m := range messages {
+		callfault.Delivering(m.XID)
+	}
+	return r.cfg.Send(inflight.WithDelivery(ctx), messages)
 }
 
 // handleSendError handles an error from Send. m is the first message of the batch. If the batch had several messages, the

@@ -40,6 +40,12 @@ func (o *Outbox) maxRowID(ctx context.Context) (int64, error) {
 	return id.Int64, nil
 }
 
+// countUnsent implements callfault.Unsent.
+func (o *Outbox) countUnsent(ctx context.Context, address string) (n int, err error) {
+	err = o.pool.ScanRow(withoutGlobalTx(ctx), "SELECT COUNT(*) FROM qiao_outbox WHERE set_aside = 0 AND xid LIKE ?", []any{address + ":%"}, &n)
+	return n, err
+}
+
 // oldestEntries returns the oldest messages that are not set aside, up to limit. It
 // uses a single statement so that it sees a consistent state. The result therefore
 // never lacks a message that must be sent before one of its messages.

@@ -33,6 +33,7 @@ const (
 	HeadFailedCalls  = "qiao-failed-calls"
 	HeadGone         = "qiao-gone"
 	HeadGroup        = "qiao-group"
+	HeadFailedCall   = "qiao-failed-call"
 	HeadHTTP         = "qiao-http"
 	HeadHasReads     = "qiao-has-reads"
 	HeadHazard       = "qiao-hazard"

@@ -43,8 +43,8 @@ const (
 	Repeat
 )
 
-// Plan chooses the fault of a call.
-type Plan func(kind Kind, name string) Fault
+// Plan chooses the fault of a call in transaction x.
+type Plan func(x string, kind Kind, name string) Fault
 
 // Hold is a callback that may block in order to delay the reply of a call that was made with ctx. It returns ctx.Err()
 // if ctx ends in the meantime.
@@ -77,7 +77,7 @@ func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 	if !ok {
 		return nil
 	}
-	fault := plan.(Plan)(kind, name)
+	fault := plan.(Plan)(xid.Owner(ctx), kind, name)
 	if fault != None {
 		discard()
 	}

@@ -18,9 +18,11 @@ const (
 	Key Label = iota
 	// Cause is the reason for a rollback.
 	Cause
+	// FailedCall is an ext.FailedCall. It is sent with a rollback.
+	FailedCall
 )
 
-var limits = [...]int{Key: protocol.MaxBusinessKey, Cause: protocol.MaxCause}
+var limits = [...]int{Key: protocol.MaxBusinessKey, Cause: protocol.MaxCause, FailedCall: protocol.MaxCause}
 
 // With returns a context in which the label has the value text, truncated to the label's size limit. An empty text
 // hides a value inherited from ctx.

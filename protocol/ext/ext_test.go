@@ -87,7 +87,7 @@ var examples = []example{
 	golden(ParseReportHazard, ReportHazard{HazardLateWrite, "why", 3, "order-7", "/Take", "stock", 42},
 		"qiao-hazard=late-write&qiao-cause=why&qiao-count=3&qiao-key=order-7&qiao-call=/Take&qiao-table=stock&qiao-branch=42"),
 	golden(ParseReportHazard, ReportHazard{Kind: HazardLostXID, Count: 1}, "qiao-hazard=lost-xid"),
-	golden(ParseRollback, Rollback{"timeout", true}, "qiao-cause=timeout&qiao-late=1"),
+	golden(ParseRollback, Rollback{"timeout", true, "3000 take stock"}, "qiao-cause=timeout&qiao-late=1&qiao-failed-call=3000+take+stock"),
 	golden(ParseRollback, Rollback{}, ""),
 	golden(first(ParseOutcome), Outcome{Status: protocol.StatusFinished, NeverCommitted: true}, "qiao-status=15&qiao-never=1"),
 	golden(first(ParseOutcome), Outcome{Status: protocol.StatusRollbacked, Conflict: Conflict{"h:1:2", "row", ""}}, "qiao-status=11&qiao-holder=h:1:2&qiao-conflict=row"),

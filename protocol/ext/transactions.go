@@ -255,16 +255,19 @@ type Rollback struct {
 	Cause string `head:"qiao-cause"`
 	// The rollback was caused by a timeout: that of the transaction itself, of its caller, or of one of its calls.
 	Late bool `head:"qiao-late"`
+	// The initiator's last failed call, which is shown to operators: its duration in milliseconds, its name and the called
+	// address, separated by spaces. The last two are query-escaped.
+	FailedCall FailedCall `head:"qiao-failed-call"`
 }
 
 // Head encodes e.
 func (e Rollback) Head() Head {
-	return putNonEmpty(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flagText(e.Late))
+	return putNonEmpty(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flagText(e.Late), protocol.HeadFailedCall, string(e.FailedCall))
 }
 
 // ParseRollback decodes h.
 func ParseRollback(h Head) Rollback {
-	return Rollback{h[protocol.HeadCause], h[protocol.HeadLate] != ""}
+	return Rollback{h[protocol.HeadCause], h[protocol.HeadLate] != "", FailedCall(h[protocol.HeadFailedCall])}
 }
 
 // Outcome is sent with the successful response to GlobalCommit and GlobalRollback. The response to a rollback also has

@@ -27,13 +27,15 @@ type Coordinator struct {
 	exclusive sync.Mutex // held by Atomic
 	injector  injector
 	store     watchedStore
+	// abandoned holds the XIDs of the follow-ups that waitForPhaseTwo has given up on. It is guarded by exclusive.
+	abandoned map[string]bool
 }
 
 // Start runs a coordinator on a free loopback port until the test ends. Clients must be closed before the coordinator
 // stops. Closing them with t.Cleanup gives the right order.
 func Start(t testing.TB) *Coordinator {
 	t.Helper()
-	c := &Coordinator{}
+	c := &Coordinator{injector: injector{followUps: map[string]bool{}}, abandoned: map[string]bool{}}
 	c.injector.startRun(fault{}) // Initialize the injector, without a fault.
 	// Discard the log, which would have a warning for every injected fault.
 	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
@@ -59,6 +61,7 @@ func Start(t testing.TB) *Coordinator {
 	remove := callfault.Install(c.Address, c.injector.faultForCall)
 	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	removeWatch := callfault.WatchReceipts(c.Address, c.injector.noteNoReceipt)
+	t.Cleanup(callfault.WatchMessages(c.Address, callfault.MessageWatcher{Delivering: c.injector.noteDelivery, Begun: c.injector.classify}))
 	t.Cleanup(callfault.WatchLoads(c.Address, c.injector.noteLostLoad))
 	t.Cleanup(func() {
 		remove()
@@ -71,11 +74,15 @@ func Start(t testing.TB) *Coordinator {
 	return c
 }
 
-// waitForPhaseTwo waits until all transactions have finished their phase two.
+// waitForPhaseTwo waits until all transactions have finished their phase two. It gives up on a follow-up that makes no
+// progress.
 func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 	for {
 		var open storage.State
 		err := c.store.Scan(context.WithoutCancel(ctx), 0, func(s storage.State) bool {
+			if c.abandoned[s.XID] {
+				return true
+			}
 			open = s
 			return false // One unfinished transaction is enough.
 		})
@@ -96,6 +103,8 @@ func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 		select {
 		case <-c.store.changed:
 		case <-ctx.Done():
+		case <-time.After(followUpPatience):
+			c.abandoned[open.XID] = c.injector.isFollowUp(open.XID)
 		}
 	}
 }
@@ -147,6 +156,9 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 			reply(answer, head)
 		})
 	case *protocol.GlobalCommit:
+		if f.injector.isFollowUp(m.XID) {
+			break
+		}
 		var name string
 		f.injector.update(func(o *observed) { name = o.names[m.XID] })
 		if _, hit := f.injector.reachPoint(commit, name); hit {
@@ -156,6 +168,9 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 			})
 		}
 	case *protocol.BranchRegister:
+		if f.injector.isFollowUp(m.XID) {
+			break
+		}
 		f.injector.update(func(o *observed) {
 			if m.Type != protocol.TypeAT && m.Type != protocol.TypeXA {
 				o.compensated = true // Only the application's own code can undo this work.
@@ -166,6 +181,9 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 			return true
 		}
 	case *protocol.GlobalReport:
+		if f.injector.isFollowUp(m.XID) {
+			break
+		}
 		f.injector.update(func(o *observed) {
 			if m.Status == protocol.StatusCommitRetrying {
 				o.resumed = true // The coordinator will ask the saga's application to continue.
@@ -195,9 +213,9 @@ func (f faultyDispatcher) Send(resourceID, clientID string, reach txn.Reach, ord
 	var lost bool
 	switch m := order.(type) {
 	case *protocol.BranchCommit:
-		lost = f.injector.dropsResponse(m.BranchID)
+		lost = !f.injector.isFollowUp(m.XID) && f.injector.dropsResponse(m.BranchID)
 	case *protocol.BranchRollback:
-		lost = f.injector.dropsResponse(m.BranchID)
+		lost = !f.injector.isFollowUp(m.XID) && f.injector.dropsResponse(m.BranchID)
 	}
 	f.Dispatcher.Send(resourceID, clientID, reach, order, timeout, func(answer protocol.Message, err error) {
 		if lost {

@@ -162,6 +162,8 @@ type observed struct {
 	// hasPreset is true if the process had a client with client.Config.Preset, a set
 	// of safety checks, when a transaction began.
 	hasPreset bool
+	// hasMessages is true once a relay has begun to send a message of the run.
+	hasMessages bool
 	// held is the reply that is being delayed, or nil if none was.
 	held *heldReply
 	// overlapped is true if the flow started other work while the reply was held.
@@ -176,6 +178,8 @@ type injector struct {
 	seen  observed
 	// late watches for late writes. It is nil outside of Atomic.
 	late *lateHazards
+	// followUps holds the XIDs of the transactions that messages have begun.
+	followUps map[string]bool
 }
 
 // startRun starts a new run with fault f, and returns the observations of the previous run.
@@ -250,7 +254,10 @@ func (in *injector) dropsResponse(branch int64) (lost bool) {
 
 // faultForCall implements callfault.Plan. It returns the fault that the SDK should inject into an RPC, a saga step or a
 // compensation.
-func (in *injector) faultForCall(k callfault.Kind, name string) callfault.Fault {
+func (in *injector) faultForCall(x string, k callfault.Kind, name string) callfault.Fault {
+	if in.isFollowUp(x) {
+		return callfault.None
+	}
 	var f fault
 	var hit bool
 	switch k {

@@ -3,6 +3,8 @@ package txtest
 import (
 	"context"
 	"time"
+
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // This file tests how the flow, the operation under test, copes with a slow call. A
@@ -62,6 +64,9 @@ func (k *check) trySlowCalls() error {
 // holdReply implements callfault.Hold. It holds back a slow call's reply until the caller cancels the call, the flow
 // returns, or the fault's delay has passed.
 func (in *injector) holdReply(ctx context.Context, name string) error {
+	if in.isFollowUp(xid.Owner(ctx)) {
+		return nil
+	}
 	f, hit := in.reachPoint(reply, name)
 	if !hit {
 		return nil

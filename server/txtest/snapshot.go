@@ -85,7 +85,7 @@ func (f *Flow) hasTriggers(ctx context.Context) (bool, error) {
 }
 
 // ownTable matches the tables of Qiao and Seata, which are not compared.
-var ownTable = regexp.MustCompile(`(?i)(^|\.)(undo_log|tcc_fence_log|seata_state_\w+|qiao_(resource|inbox|outbox\w*|saga_\w+))$`)
+var ownTable = regexp.MustCompile(`(?i)(^|\.)(undo_log|tcc_fence_log|seata_state_\w+|qiao_(resource|once|inbox|outbox\w*|saga_\w+))$`)
 
 // snapshot reads all compared tables, and the values of Flow.State.
 func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {

@@ -64,6 +64,9 @@ type Flow struct {
 // run (the run without a fault), or if a failed run leaves any change. It also fails the test if the clean run fails or
 // changes nothing. Nothing else may use the coordinator or write to the databases meanwhile.
 //
+// If the process runs an outbox relay, each run waits for its messages, and for the transactions and sagas that they
+// begin. Those get no faults.
+//
 // Atomic also checks slow calls, writes after the flow has returned, and modification times that a rollback leaves
 // changed. These checks fail the test only if the process has a client with client.Config.Preset. Otherwise their
 // findings are logged. A call that succeeds without a receipt, the header that
@@ -117,6 +120,8 @@ type check struct {
 	late   <-chan ext.Hazard
 	// unverified lists the calls that succeeded without a receipt, over all runs.
 	unverified []unverifiedCall
+	// ignoresMessages is true once a relay has failed to send the flow's messages in time.
+	ignoresMessages bool
 }
 
 // result holds the outcome of one run of the flow, with snapshots of the data before and after it.
@@ -262,9 +267,9 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 		return nil, err
 	}
 	k.coordinator.injector.startRun(f)
-	r.err = k.Run(ctx)
+	r.err = k.Run(context.WithValue(ctx, flowKey{}, true))
 	k.coordinator.injector.releaseReply()
-	err = k.coordinator.waitForPhaseTwo(ctx)
+	err = k.settle(ctx)
 	r.observed = k.coordinator.injector.startRun(fault{}) // This ends the run, and returns its observations.
 	k.unverified = append(k.unverified, r.unverified...)
 	if err != nil {
@@ -277,14 +282,17 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 
 // prepare calls Flow.Reset if reset is true, and returns a snapshot of the data with which the next run begins.
 func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
-	if err := k.coordinator.waitForPhaseTwo(ctx); err != nil { // Wait for transactions that the test began earlier.
+	if err := k.settle(ctx); err != nil { // Wait for transactions that the test began earlier.
 		return nil, err
 	}
 	if reset {
+		if err := k.freeKeys(ctx); err != nil {
+			return nil, err
+		}
 		if err := k.Reset(xid.NewContext(ctx, "")); err != nil { // The empty XID declares the writes deliberately local.
 			return nil, fmt.Errorf("Flow.Reset: %w", err)
 		}
-		if err := k.coordinator.waitForPhaseTwo(ctx); err != nil {
+		if err := k.settle(ctx); err != nil {
 			return nil, err
 		}
 	}

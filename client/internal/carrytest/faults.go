@@ -28,7 +28,7 @@ func Faults(t *testing.T, serve func(handler Func) Func) {
 
 	// nextFault holds the fault for the next call. Each fault is injected only once.
 	var nextFault atomic.Uint32
-	removePlan := callfault.Install(coordinator, func(callfault.Kind, string) callfault.Fault {
+	removePlan := callfault.Install(coordinator, func(string, callfault.Kind, string) callfault.Fault {
 		return callfault.Fault(nextFault.Swap(0))
 	})
 	defer removePlan()

@@ -1,0 +1,111 @@
+package txtest_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/server/txtest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// announce starts an outbox with a relay, and returns work that puts a message.
+func (s *shop) announce(send func(context.Context) error) work {
+	require.NoError(s.t, outbox.CreateTables(s.t.Context(), s.plain, s.driver))
+	out, err := outbox.Open(s.t.Context(), s.db, s.driver)
+	require.NoError(s.t, err)
+	relay, err := outbox.StartRelay(out, outbox.RelayConfig{Poll: 20 * time.Millisecond, Send: func(ctx context.Context, _ []outbox.Message) error { return send(ctx) }})
+	require.NoError(s.t, err)
+	s.t.Cleanup(relay.Close)
+	return func(ctx context.Context, _ string) error { return out.Put(ctx, s.db, outbox.Message{Topic: "orders"}) }
+}
+
+// shipping returns a function that starts a saga with two steps, always under the same key. It does not wait for the saga.
+func (s *shop) shipping() func(context.Context) error {
+	e := s.sagas()
+	ship := saga.Code("ship", "1", func(c *saga.Context, _ int) (int, error) {
+		pack := func(ctx context.Context) (int, error) {
+			return 0, s.client.TM().Run(ctx, tm.Options{Name: "pack"}, func(ctx context.Context) error { return exec(ctx, s.db, updateStock("frozen = 2")) })
+		}
+		unpack := func(ctx context.Context, _ int) error { return exec(ctx, s.db, updateStock("frozen = 0")) }
+		if _, err := saga.Step(c, "pack", pack, unpack); err != nil {
+			return 0, err
+		}
+		return saga.Step(c, "send", func(ctx context.Context) (int, error) { return 0, exec(ctx, s.db, updateStock("n = 8")) }, nil)
+	})
+	require.NoError(s.t, e.Register(s.t.Context(), ship))
+	return func(ctx context.Context) error {
+		_, err := ship.StartOnce(ctx, e, "order-1", 0)
+		return err
+	}
+}
+
+func TestAMessageThatStartsASagaPasses(t *testing.T) {
+	t.Parallel()
+	for name, broker := range map[string]func(context.Context) context.Context{
+		"directly":         func(ctx context.Context) context.Context { return ctx },
+		"through a broker": func(context.Context) context.Context { return context.Background() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := openShopWith(t, sqlite, datasource.AT, client.Config{Preset: 2})
+			ship := s.shipping()
+			flow := s.flow(s.announce(func(ctx context.Context) error { return ship(broker(ctx)) }))
+			flow.Skip = nil
+			o := s.atomic(flow)
+			assert.Empty(t, o.failures)
+			assert.Contains(t, o.log, "forced rollback of transaction order: ok")
+			assert.NotContains(t, o.log, "pack")
+		})
+	}
+}
+
+func TestAMessageOutsideOfItsTransactionIsFound(t *testing.T) {
+	t.Parallel()
+	s := openShop(t, sqlite, datasource.AT, false)
+	announce := s.announce(s.shipping())
+	o := s.atomic(s.flow(func(ctx context.Context, order string) error {
+		return s.client.TM().Run(ctx, tm.Options{Name: "announce", Propagation: tm.RequiresNew}, func(ctx context.Context) error { return announce(ctx, order) })
+	}))
+	assert.Regexp(t, rolledBack+tea+"n is 8, want 10", o.failures)
+}
+
+func TestARelayWithoutABrokerDoesNotFailTheTest(t *testing.T) {
+	t.Parallel()
+	s := openShop(t, sqlite, datasource.AT, false)
+	o := s.atomic(s.flow(s.announce(func(context.Context) error { return errors.New("no broker") })))
+	assert.Empty(t, o.failures)
+	assert.Contains(t, o.log, "the runs do not wait for them")
+}
+
+func TestAFlowThatRunsOncePassesWithOneKey(t *testing.T) {
+	t.Parallel()
+	coordinator := txtest.Start(t)
+	q, err := qiao.Connect(t.Context(), "shop", coordinator.Address)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, q.Close(context.Background())) })
+	db, err := q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
+	require.NoError(t, err)
+	require.NoError(t, exec(t.Context(), db, "CREATE TABLE orders (id INT PRIMARY KEY)"))
+	once, err := qiao.SetupOnce[int](t.Context(), q, db, "order")
+	require.NoError(t, err)
+	coordinator.Atomic(t, txtest.Flow{
+		Databases: map[string]*sql.DB{"shop": db},
+		Reset:     func(ctx context.Context) error { return exec(ctx, db, "DELETE FROM orders") },
+		Run: func(ctx context.Context) error {
+			_, err := once.Run(ctx, "order-1", func(ctx context.Context) (int, error) { return 1, exec(ctx, db, "INSERT INTO orders VALUES (1)") })
+			return err
+		},
+	})
+}
