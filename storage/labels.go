@@ -19,6 +19,8 @@ const (
 	LabelKey = "key"
 	// LabelCause holds the reason for the rollback, given by the application or found by the coordinator.
 	LabelCause = "cause"
+	// LabelFailedCall holds the initiator's last failed call before a rollback, as ext.FailedCall.
+	LabelFailedCall = "failed-call"
 	// LabelParticipants holds State.Participants as of the decision. Phase two removes completed branches, so the list
 	// cannot be computed later.
 	LabelParticipants = "with"

@@ -52,7 +52,8 @@ func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, er
 	if slow || t.expired() || callerGaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)
 	}
-	status, conflict, err := sendRollback(t.manager.withCause(ctx, cause), t.manager.coordinator, t.xid, t.commitSent())
+	labelled := txlabel.FailedCall.With(t.manager.withCause(ctx, cause), string(t.scope.FailedCall()))
+	status, conflict, err := sendRollback(labelled, t.manager.coordinator, t.xid, t.commitSent())
 	if err == nil {
 		t.confirm(rollbackConfirmed, status)
 	}

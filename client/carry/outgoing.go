@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/hazard"
@@ -57,11 +58,14 @@ type Outgoing struct {
 	context    func() context.Context // context returns the context in which the call is made.
 	name       string                 // name identifies the called method in errors.
 	callHeader string                 // the value of KeyCall
+	began      time.Time
 	// call tracks the call in its scope. It is nil outside of a transaction, and if an outer filter handles the same
 	// call.
 	call *inflight.Call
 
 	mu sync.Mutex
+	// target is set by SetTarget.
+	target string
 	// receiptRequired is true if the reply must have a receipt. See RequireReceipt.
 	receiptRequired bool
 	// readOnly is true if the call only reads. See MayBeCached.
@@ -97,6 +101,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 		return ctx, o
 	}
 	checkpoint(ctx) // If necessary, tell the coordinator that the branches of Java services from now on belong to a new call.
+	o.began = time.Now()
 	o.call = inflight.NewCall(ctx)
 	o.call.Describe(name, "")
 	o.callHeader = o.call.Header()
@@ -154,6 +159,37 @@ func idempotencyKey(header map[string][]string) string {
 // For a streamed reply, call Done when the reply begins, and again when it ends or breaks.
 func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
 	return o.recordReply(err, true /* receiptDue */, headers)
+}
+
+// NotRun records that the call has failed before its handler could run, for example because no connection was made. Call
+// it instead of Done. No work is then blamed on this call, so the transaction can commit after a retry.
+func (o *Outgoing) NotRun() {
+	if o.call == nil {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.answered = true
+	o.call.Withdraw()
+	o.noteOutcome(true /* failed */)
+}
+
+// SetTarget names the called service's address, unless the call's name includes it. If the call fails and the
+// transaction rolls back, the console shows it. Call SetTarget before Done.
+func (o *Outgoing) SetTarget(address string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.target = address
+}
+
+// noteOutcome lets the scope remember its last failed call. The caller holds o.mu.
+func (o *Outgoing) noteOutcome(failed bool) {
+	scope := inflight.ScopeOf(o.context())
+	if failed {
+		scope.NoteFailedCall(o.name, o.target, time.Since(o.began))
+	} else {
+		scope.NoteSuccessfulCall(o.name)
+	}
 }
 
 // Pending is like Done, for a reply that has begun successfully but whose receipt may come only in the trailers. A
@@ -247,6 +283,7 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 			o.warnOfNoReceipt(ctx)
 		}
 	}
+	o.noteOutcome(err != nil)
 	return err
 }
 

@@ -90,6 +90,7 @@ func sendUnary(ctx context.Context, next goconnect.UnaryFunc, request goconnect.
 		defer func() { op.Done(err) }()
 	}
 	ctx, call := carry.Send(ctx, spec.Procedure, nil)
+	call.SetTarget(request.Peer().Addr)
 	if readOnly {
 		call.MayBeCached()
 	}
@@ -128,6 +129,7 @@ func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) gocon
 		ctx, call := carry.Send(ctx, spec.Procedure, nil)
 		call.MayOutlast()
 		conn := next(ctx, spec)
+		call.SetTarget(conn.Peer().Addr)
 		setHeaders := func() { writeHeaders(call, conn.RequestHeader()) }
 		setHeaders() // Write the headers now too, so that later interceptors see them.
 		return &clientStream{StreamingClientConn: conn, writeHeaders: sync.OnceFunc(setHeaders), call: call, callerErr: ctx.Err}

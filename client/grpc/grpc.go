@@ -69,7 +69,7 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	op := inflight.StartCall(ctx, method)
 	defer func() { op.Done(err) }()
 
-	ctx, call := startOutgoingCall(ctx, method)
+	ctx, call := startOutgoingCall(ctx, conn, method)
 	// A test may inject a fault here, such as a repeated call or a lost reply.
 	callAndDiscard := func() { _ = invoke(ctx, method, request, reply, conn, opts...) }
 	if err := callfault.Inject(ctx, callfault.RPC, method, callAndDiscard); err != nil {
@@ -91,7 +91,7 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 	if xid.Owner(ctx) == "" {
 		return open(ctx, desc, conn, method, opts...)
 	}
-	ctx, call := startOutgoingCall(ctx, method)
+	ctx, call := startOutgoingCall(ctx, conn, method)
 	call.MayOutlast()
 	stream, err := open(ctx, desc, conn, method, opts...)
 	if err != nil {
@@ -151,8 +151,11 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 }
 
 // startOutgoingCall begins tracking a call, and returns a context whose outgoing metadata carries the transaction.
-func startOutgoingCall(ctx context.Context, method string) (context.Context, *carry.Outgoing) {
+func startOutgoingCall(ctx context.Context, conn *gogrpc.ClientConn, method string) (context.Context, *carry.Outgoing) {
 	ctx, call := carry.Send(ctx, method, nil)
+	if conn != nil { // Some frameworks call interceptors without a connection.
+		call.SetTarget(conn.Target())
+	}
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
 	if md == nil {
 		md = make(metadata.MD, 3)

@@ -130,7 +130,7 @@ func (h *operatorFixture) failRollback(item string) (d operator.Details, end fun
 	text := h.run("tx", "show", d.XID)
 	require.Contains(h, text, "stock:"+item)
 	require.Contains(h, text, "expected 99, found 7")
-	require.Contains(h, text, "put rows that others have changed back to the values that the reason calls after")
+	require.Contains(h, text, "if others have changed rows, set those rows back to the values that the transaction wrote")
 	return d, end
 }
 

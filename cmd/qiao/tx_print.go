@@ -85,6 +85,13 @@ func printDetails(out io.Writer, d *operator.Details) {
 	if d.Cause != "" {
 		fmt.Fprintf(out, "cause\t%s\n", escapeLines(d.Cause, "\n\t"))
 	}
+	if call := d.FailedCall; call != nil {
+		where := ""
+		if call.Target != "" {
+			where = " at " + display.Escape(call.Target)
+		}
+		fmt.Fprintf(out, "failed call\t%s%s, after %d ms\n", display.Escape(call.Name), where, call.Millis)
+	}
 	if d.RetryOf != "" {
 		fmt.Fprintf(out, "retry of\t%s\n", display.Escape(d.RetryOf))
 	}

@@ -58,6 +58,8 @@ type Scope struct {
 	unawaited atomic.Bool
 	// irreversible is set by MarkIrreversible, and rolledBack by MarkRolledBack.
 	irreversible, rolledBack atomic.Bool
+	// failedCall is set by NoteFailedCall.
+	failedCall atomic.Pointer[failedCall]
 
 	// mu guards the fields below.
 	mu      sync.Mutex

@@ -132,7 +132,7 @@ func repairBeforeRetry(s *storage.State) string {
 		case b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation:
 			return " Remove the cause of their error first."
 		case rollsBackAT && p.Final() && txn.Parked(s):
-			return " They fail again unless you remove the cause first: put rows that others have changed back to the values that the reason calls after. " +
+			return " They fail again unless you remove the cause first: if others have changed rows, set those rows back to the values that the transaction wrote. " +
 				"When the transaction has ended, make the others' change again, if it counts. " +
 				"A script of qiao tx sql does both: if you use one, change nothing by hand."
 		case p.Final():

@@ -272,7 +272,8 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 		XID: state.XID, Status: txn.Status(state).String(), Phase: phaseOf(state), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Began: timeFromMillis(g.BeganAt), Deadline: timeFromMillis(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
 		Reason: redact(reasonOf(state), state), RetryOf: g.Labels.Get(storage.LabelRetryOf),
-		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: timeFromMillis(txn.FailingSince(state)),
+		FailedCall: operator.ParseFailedCall(g.Labels.Get(storage.LabelFailedCall)),
+		Key:        g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: timeFromMillis(txn.FailingSince(state)),
 	}
 	if txn.InPhaseTwo(g.Status) && g.DueAt > 0 {
 		due := timeFromMillis(g.DueAt)

@@ -62,6 +62,7 @@ func TestHazardsInTheConsole(t *testing.T) {
 		"early":   s.order(s.lax, "B-5", s.call("/LATER"))[0],
 		"late":    s.timedOut(),
 		"saga":    s.compensated(),
+		"failed":  s.order(s.safe, "C-1", func(ctx context.Context) error { return errors.Join(s.call("/LOSE")(ctx), errors.New("缺货")) })[0],
 		"open":    s.stuck(repeated),
 	}
 	s.awaitHazards("early-reply", "orphan-branch", "refused-commit")

@@ -256,7 +256,7 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, extensio
 	http := from.overHTTP()
 	// The reply includes the conflict that made the transaction fail, if this node knows of a conflict.
 	conflict := cmp.Or(c.locks.refusal(m.XID), c.failedCheck(m.XID))
-	e := txn.Rollback{Only: from.restrictedTo(), Late: extension.Late, Cause: extension.Cause}
+	e := txn.Rollback{Only: from.restrictedTo(), Late: extension.Late, Cause: extension.Cause, FailedCall: extension.FailedCall.Checked()}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		result := &protocol.GlobalRollbackResult{TxResult: c.txResult(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
 		if err != nil || r.Refused != nil {

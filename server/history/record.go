@@ -188,6 +188,7 @@ func (r *record) export() operator.Finished {
 		Application: strings.Clone(r.application), Group: strings.Clone(r.group), Name: strings.Clone(r.name),
 		Key: strings.Clone(r.key()), Cause: strings.Clone(r.cause()), RetryOf: strings.Clone(r.labels.Get(storage.LabelRetryOf)),
 		Began: utc(r.began), Ended: utc(r.ended), Services: []string{},
+		FailedCall: operator.ParseFailedCall(r.labels.Get(storage.LabelFailedCall)),
 	}
 	if f.Application != "" {
 		f.Services = append(f.Services, f.Application)

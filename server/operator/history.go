@@ -21,6 +21,8 @@ type Finished struct {
 	Key string `json:"key,omitempty"`
 	// Cause is the reason for the rollback. It is absent if no reason was reported.
 	Cause string `json:"cause,omitempty"`
+	// FailedCall is as in Transaction.
+	FailedCall *FailedCall `json:"failedCall,omitempty"`
 	// RetryOf is the XID of the rolled-back transaction that this one repeats.
 	RetryOf string    `json:"retryOf,omitempty"`
 	Began   time.Time `json:"began"`
@@ -47,7 +49,7 @@ func (f *Finished) Details() Details {
 	return Details{
 		Transaction: Transaction{
 			XID: f.XID, Status: f.Status, Phase: Ended, Application: f.Application, Group: f.Group, Name: f.Name,
-			Key: f.Key, Cause: f.Cause, RetryOf: f.RetryOf, Began: f.Began,
+			Key: f.Key, Cause: f.Cause, FailedCall: f.FailedCall, RetryOf: f.RetryOf, Began: f.Began,
 		},
 		Ended: f.Ended, Services: f.Services, Uncertain: f.Uncertain, Timeline: f.Timeline,
 		Parts: []Branch{}, Waiting: []Wait{}, Actions: []Offer{},

@@ -1,6 +1,11 @@
 package operator
 
-import "time"
+import (
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
 
 // Phase is a coarse summary of a transaction's status.
 type Phase string
@@ -30,6 +35,8 @@ type Transaction struct {
 	Key string `json:"key,omitempty"`
 	// Cause is the reason that the application gave for the rollback.
 	Cause string `json:"cause,omitempty"`
+	// FailedCall is the initiator's last failed call before the rollback, if it has reported one.
+	FailedCall *FailedCall `json:"failedCall,omitempty"`
 	// RetryOf is the XID of the rolled-back transaction that this one repeats.
 	RetryOf string `json:"retryOf,omitempty"`
 	// Began is the time when the transaction began, and Deadline is the time when it is rolled back if still undecided.
@@ -190,3 +197,21 @@ const (
 	// SagaInDoubt means that the state has failed but may have taken effect, and its compensation is failing.
 	SagaInDoubt SagaStanding = "in doubt; undoing it fails"
 )
+
+// FailedCall describes a call to another service that has failed.
+type FailedCall struct {
+	Name string `json:"name"`
+	// Target is the called address. It is absent if Name includes it.
+	Target string `json:"target,omitempty"`
+	// Millis is how long the call took.
+	Millis int64 `json:"millis"`
+}
+
+// ParseFailedCall decodes a stored ext.FailedCall. It returns nil if text is empty or malformed.
+func ParseFailedCall(text string) *FailedCall {
+	name, target, took, ok := ext.FailedCall(text).Parse()
+	if !ok {
+		return nil
+	}
+	return &FailedCall{Name: strings.Clone(name), Target: strings.Clone(target), Millis: took.Milliseconds()}
+}

@@ -177,9 +177,11 @@ func finish(outcome protocol.GlobalStatus) action {
 // storeCause adds the cause of a rollback to the labels, if the event has one.
 func (st *step) storeCause() {
 	var cause string
+	var failedCall ext.FailedCall
 	switch e := st.event.(type) {
 	case Rollback:
 		cause = e.Cause
+		failedCall = e.FailedCall
 	case SagaReport:
 		cause = e.Cause
 	case Operate:
@@ -196,6 +198,10 @@ func (st *step) storeCause() {
 	}
 	g := st.global()
 	g.Labels = g.Labels.With(storage.LabelCause, protocol.Truncate(cause, protocol.MaxCause))
+	// The failed call is the first label to give way, and a truncated address would mislead.
+	if with := g.Labels.With(storage.LabelFailedCall, string(failedCall)); with.Get(storage.LabelFailedCall) == string(failedCall) {
+		g.Labels = with
+	}
 }
 
 // withParticipants returns the transaction's labels plus a label that lists the applications of its branches. Phase two

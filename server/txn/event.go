@@ -89,6 +89,8 @@ type Rollback struct {
 	Late bool
 	// Cause is the application's reason. It is stored if this event decides the transaction.
 	Cause string
+	// FailedCall is stored with Cause.
+	FailedCall ext.FailedCall
 }
 
 // SagaReport carries the status of a saga, as reported by the application that runs it. Only has the same meaning as in

@@ -50,9 +50,13 @@ test("the overview keeps refusals apart from damage, and leads to the offending 
   await show(page, `#/transactions/${encodeURIComponent(seen.running)}`);
   assert.match(await offending.innerText(), /\/HANG.*No branch is known/s);
 
+  await show(page, `#/transactions/${encodeURIComponent(seen.failed)}`);
+  assert.match(await page.locator(".failed-call").innerText(), /Last failed call: POST 127\.0\.0\.1:\d+\/LOSE after \d/);
+
   await show(page, `#/transactions/${encodeURIComponent(seen.saga)}`);
   assert.deepEqual(await lanes.locator("b").allInnerTexts(), ["CAR", "HOTEL", "FLIGHT"]);
   await lanes.last().getByText("Failed").waitFor();
+  assert.equal(await page.locator(".unfinished").count(), 0, "a finished saga has no step that has not ended");
 });
 
 test("the history fits many rows on a screen, and filters by warning", async (t) => {

@@ -1,8 +1,8 @@
 // Lays the events of a transaction out as lanes, one for each branch or step. Times are milliseconds since 1970.
 
 /**
- * A bar is open if its end is unknown, or has not come yet.
- * @typedef {{ from: number, to: number, tone: string, open?: boolean }} Bar
+ * A bar is open if its end is unknown, or has not come yet. It is inferred if its step has ended without a report.
+ * @typedef {{ from: number, to: number, tone: string, open?: boolean, inferred?: boolean }} Bar
  */
 
 /**
@@ -15,7 +15,7 @@
  * @property {boolean} offending
  */
 
-/** @typedef {{ began: number, end: number, decided?: number }} Span */
+/** @typedef {{ began: number, end: number, decided?: number, finished?: boolean }} Span */
 
 /** @type {[RegExp, string][]} */
 const tones = [
@@ -62,7 +62,7 @@ export function lanesOf({ events, hazards = [] }, span) {
     if (!first) return [];
     const results = own.filter((e) => !begins(e));
     const bars =
-      first.kind === "started" ? stepBars(first, results[0], timeOf(starts[starts.indexOf(first) + 1]) ?? span.end)
+      first.kind === "started" ? stepBars(first, results[0], timeOf(starts[starts.indexOf(first) + 1]) ?? span.end, span)
       : first.kind === "registered" ? branchBars(first, results.at(-1), span)
       : [];
     const ending = results.find((e) => (first.kind === "started" ? endsStep(e) : !isRetried(e)));
@@ -93,14 +93,17 @@ function branchBars(registration, last, { decided, end }) {
  * @param {operator.Event} start
  * @param {operator.Event | undefined} result
  * @param {number} next
+ * @param {Span} span
  * @returns {Bar[]}
  */
-function stepBars(start, result, next) {
+function stepBars(start, result, next, { finished }) {
   const from = timeOf(start);
   if (from === undefined) return [];
   const reported = result && endsStep(result) ? result : undefined;
   const ended = timeOf(reported);
-  return [{ from, to: ended ?? Math.min(next, timeOf(result) ?? next), tone: toneOf(reported?.kind ?? ""), open: ended === undefined }];
+  const to = ended ?? Math.min(next, timeOf(result) ?? next);
+  if (finished && !reported) return [{ from, to, tone: "done", inferred: true }];
+  return [{ from, to, tone: toneOf(reported?.kind ?? ""), open: ended === undefined && !finished, inferred: ended === undefined }];
 }
 
 /**

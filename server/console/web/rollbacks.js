@@ -18,8 +18,11 @@ export function manyRollbacks({ intervals, now }) {
   const recent = intervals.filter((i) => Date.parse(now) - Date.parse(i.start) <= threshold.minutes * 60_000);
   const failed = total(recent, rolledBack);
   const all = failed + total(recent, (i) => i.committed);
+  // A server counts only from its start, although its history goes back further.
+  const minutes = Math.min(threshold.minutes, Math.max(1, Math.ceil((Date.parse(now) - Date.parse(intervals[0]?.start ?? now)) / 60_000)));
+  const sentence = minutes < threshold.minutes ? "rollbacks.manySinceStart" : "rollbacks.many";
   return failed >= Math.max(threshold.count, threshold.share * all) &&
-    h("li", { key: "rollbacks", class: "notice waiting" }, t("rollbacks.many", { n: number(failed), all: number(all), minutes: threshold.minutes }));
+    h("li", { key: "rollbacks", class: "notice waiting" }, t(sentence, { n: number(failed), all: number(all), minutes }));
 }
 
 /** @param {operator.Rollbacks | Error} summary */

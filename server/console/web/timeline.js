@@ -1,6 +1,6 @@
 // The timeline of a finished transaction: its events, and what they leave out.
 
-import { moment, number, preciseMoment } from "./format.js";
+import { lapse, moment, number, preciseMoment } from "./format.js";
 import { isRevocation, toneOf } from "./lanes.js";
 import { excerpt, section, table, text } from "./parts.js";
 import { h } from "./view.js";
@@ -89,3 +89,8 @@ export function finishedTimeline({ timeline, status, uncertain }) {
     ], mergeRetries(timeline.events).map((e, place) => ({ ...e, place })), (e) => String(e.place)),
     timeline.saga && h("p", { key: "saga", class: "quiet" }, undone && `${t("timeline.sagaUndone")} `, t("timeline.saga")));
 }
+
+/** @param {operator.FailedCall | undefined} call */
+export const failedCall = (call) =>
+  call && h("p", { key: "failedCall", class: "failed-call" }, `${t("failedCall")}: `, h("code", null, text(call.name)),
+    call.target && [" → ", h("code", null, text(call.target))], " ", h("span", { class: "quiet" }, t("failedCall.took", { took: lapse(call.millis) })));

@@ -28,7 +28,7 @@ export function waterfall(d, timeline) {
   const times = timeline.events.map((e) => timeOf(e) ?? began);
   const decision = timeline.events.find((e) => e.kind.endsWith(" decided"));
   /** @type {Span} */
-  const span = { began, end: Math.max(began + 1, d.ended ? Date.parse(d.ended) : now(), ...times), decided: timeOf(decision) };
+  const span = { began, end: Math.max(began + 1, d.ended ? Date.parse(d.ended) : now(), ...times), decided: timeOf(decision), finished: Boolean(d.ended) };
   const lanes = lanesOf(timeline, span);
   const calls = unplacedCalls(timeline, lanes);
   if (lanes.length + calls.length === 0) return null;
@@ -69,13 +69,15 @@ const row = (offending, description, picture) =>
  * @param {operator.Branch | undefined} present the branch, if the transaction still has it
  */
 function label({ first, last, ending, bars }, present) {
-  const took = bars.length > 0 && !bars.some((bar) => bar.open) && lapse((bars.at(-1)?.to ?? 0) - (bars[0]?.from ?? 0));
+  const took = bars.length > 0 && !bars.some((bar) => bar.open || bar.inferred) && lapse((bars.at(-1)?.to ?? 0) - (bars[0]?.from ?? 0));
   return [
     isRevocation(first)
       ? h("p", { class: "line" }, happened(first), " ", text(first.service))
       : h("p", { class: "line" }, h("b", null, text(nameOfBranch(first))), " ", accessTag(first), h("span", { class: "tag" }, first.type), " ", text(first.service), " ",
           took && h("span", { class: "quiet" }, took), " ", ending && ending !== last && happened(ending), " ",
-          present && last === first ? status(present.status, "branch") : happened(last)),
+          present && last === first ? status(present.status, "branch")
+          : last === first && bars[0]?.tone === "done" ? h("span", { class: "status done" }, t("chart.noFailure"))
+          : happened(last)),
     h("p", { class: "line quiet small" },
       first.call && h("span", null, `${t("hazards.call")} `, h("code", null, text(first.call))), " ",
       first.branch && h("span", null, `${t("branch")} `, h("code", null, first.branch))),
@@ -150,6 +152,7 @@ function legend(lanes, decision) {
     decision && bars.some((b) => b.tone !== "open" && !b.open) && entry(bar(decision.kind.startsWith("commit") ? "done" : "undone"), t("chart.phaseTwo")),
     lanes.some((lane) => lane.first.access === "read") &&
       entry(h("rect", { class: "bar read", x: 1, y: 4, width: 16, height: 6, rx: 2 }), t("chart.read")),
+    bars.some((b) => b.inferred && b.tone === "done") && entry(bar("done"), t("chart.untilNext")),
     bars.some((b) => b.open) && entry(bar("open unfinished"), t("chart.unfinished")),
     [...points].map((kind) => entry(h("circle", { class: `point ${toneOf(kind)}`, cx: 9, cy: 7, r: 5 }), named("happened", kind))));
 }

@@ -4,7 +4,7 @@ import * as api from "../api.js";
 import { lapse, moment } from "../format.js";
 import { hazardNotice, worstOf } from "../hazards.js";
 import { attempts, briefTime, dateTime, empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
-import { finishedTimeline } from "../timeline.js";
+import { failedCall, finishedTimeline } from "../timeline.js";
 import { h } from "../view.js";
 import { waterfall } from "../waterfall.js";
 import { hazardKinds, named, t, translated } from "../words.js";
@@ -187,6 +187,7 @@ export function finished(d) {
     attempts(d.retryOf, d.timeline?.retriedBy),
     d.status !== "Committed" &&
       h("div", { key: "cause", class: "cause" }, `${t("rollbackCause")}: `, d.cause ? excerpt(translated(d.cause)) : t("history.noCause")),
+    failedCall(d.failedCall),
     waterfall(d, d.timeline),
     d.timeline?.hazards?.map(hazardNotice),
     facts([

@@ -7,6 +7,7 @@ import { attempts, copyButton, dateTime, empty, facts, nameOf, section, since, s
 import { records } from "./audit.js";
 import { finished } from "./history.js";
 import { saga } from "../saga.js";
+import { failedCall } from "../timeline.js";
 import { h } from "../view.js";
 import { waterfall } from "../waterfall.js";
 import { awaited, consequence, named, t, translated } from "../words.js";
@@ -63,6 +64,7 @@ const summary = (d) => [
   d.key && h("p", { key: "key", class: "pre" }, `${t("businessKey")}: `, h("b", null, text(d.key))),
   attempts(d.retryOf, d.progress?.retriedBy),
   d.cause && h("p", { key: "cause", class: "pre" }, `${t("rollbackCause")}: `, text(translated(d.cause))),
+  failedCall(d.failedCall),
   d.awaits && h("p", { key: "awaits" }, text(t("sagaAwaits", { what: awaited(d.awaits) }))),
   d.phase === "open" && !d.awaits && h("p", { key: "undecided", class: "quiet" }, text(t("undecided", { application: d.application }))),
   d.reason && h("div", { class: "notice waiting" }, h("b", null, t("why")), h("p", { class: "pre" }, text(translated(d.reason)))),

@@ -8,8 +8,8 @@ export const consequences = {
     "立即再次通知各服务回滚剩余的分支。",
   "They fail again unless you remove the cause first.":
     "请先排除原因，否则会再次失败。",
-  "They fail again unless you remove the cause first: put rows that others have changed back to the values that the reason calls after.":
-    "请先排除原因，否则会再次失败：将被其他程序修改过的行恢复为原因中 after 所示的值。",
+  "They fail again unless you remove the cause first: if others have changed rows, set those rows back to the values that the transaction wrote.":
+    "请先排除原因，否则会再次失败：将被其他程序修改过的行恢复为该事务写入的值。",
   "When the transaction has ended, make the others' change again, if it counts.":
     "事务结束后，如果其他程序的修改仍然有效，请重新执行该修改。",
   "A script of qiao tx sql does both: if you use one, change nothing by hand.":
