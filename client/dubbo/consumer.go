@@ -14,6 +14,7 @@ import (
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -23,18 +24,28 @@ import (
 // because triple sends attachments as HTTP/2 headers, which are in lower case.
 const keyHeaderConvert = "tri-header-convert"
 
-// consumerFilter adds the global transaction to outgoing calls. It must hold no state of a call, because dubbo-go
-// shares it between calls.
-type consumerFilter struct{ cfg Config }
+// consumerFilter adds the global transaction to the outgoing calls to one provider. It must hold no state of a call,
+// because dubbo-go shares it between calls.
+type consumerFilter struct {
+	cfg     Config
+	replies replyChecker
+}
 
 // Invoke sends the call with the transaction of ctx. It first removes any existing transaction attachments, because
 // dubbo-go forwards the attachments that a handler received to all the handler's calls, even to calls in another
 // transaction.
-func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+func (f *consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	switch {
+	case !sharesHeaders:
+		ctx = withoutTransactionHeaders(ctx)
+	case next.GetURL().Protocol == constant.TriProtocol:
+		ctx = moveAttachments(ctx, inv)
+		next = isolatedInvoker{next}
+	}
 	removeTransaction(inv.Attachments())
-	ctx = withoutTransactionHeaders(ctx)
+	next = checkedInvoker{next, &f.replies}
 	if xid.Owner(ctx) == "" {
-		return next.Invoke(ctx, inv)
+		return invokeOutside(ctx, next, inv)
 	}
 	if xid.FromContext(ctx) == "" { // A confirm, a cancel or a compensation is calling on behalf of its transaction.
 		ctx, _ = attachTransaction(ctx, next, inv)
@@ -51,6 +62,22 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		return invoke(ctx, next, inv)
 	}
 	return invokeOnce(ctx, next, inv)
+}
+
+// keyRepeated is the attachment of a call outside of a transaction that may already have run. Its value is the call's
+// target, so that it means nothing to other services to which it is forwarded.
+const keyRepeated = "qiao-repeated"
+
+// invokeOutside sends a call that has no transaction. If its outcome is unknown, dubbo-go's retry will carry keyRepeated.
+func invokeOutside(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	if mustRun(ctx) {
+		inv.SetAttachment(keyMustRun, "true")
+	}
+	answer := next.Invoke(ctx, inv)
+	if err := answer.Error(); err != nil && !dubboerr.IsException(err) && !didNoWork(err, next, inv) {
+		inv.SetAttachment(keyRepeated, url.PathEscape(targetOf(next, inv)))
+	}
+	return answer
 }
 
 // invoke sends a call in a transaction, and records its outcome and its receipt: the
@@ -82,7 +109,11 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 			answer.SetError(thrown)
 		}
 	}
-	answer.SetError(recordResult(answer))
+	if didNoWork(answer.Error(), next, inv) {
+		call.NotRun()
+	} else {
+		answer.SetError(recordResult(answer))
+	}
 	op.Done(answer.Error())
 	return answer
 }
@@ -111,7 +142,7 @@ func isSyncUnary(inv base.Invocation) bool {
 }
 
 // OnResponse implements filter.Filter.
-func (consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invoker, _ base.Invocation) result.Result {
+func (*consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invoker, _ base.Invocation) result.Result {
 	return r
 }
 
@@ -120,6 +151,7 @@ func (consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 func attachTransaction(ctx context.Context, next base.Invoker, inv base.Invocation) (context.Context, *carry.Outgoing) {
 	targetName := targetOf(next, inv)
 	ctx, call := carry.Send(ctx, targetName, nil)
+	call.SetTarget(next.GetURL().Location)
 	for _, pair := range call.Replace(nil) {
 		// KeyCall asks the provider for a receipt. Add the names of the sender and
 		// of the called method, so that a provider can recognize the value if

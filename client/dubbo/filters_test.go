@@ -266,9 +266,15 @@ func TestMalformed(t *testing.T) {
 
 // capture is a filter that records the attachments of replies, into which dubbo-go copies the attachments of the
 // request.
-type capture struct{ got map[string]any }
+type capture struct {
+	got     map[string]any
+	headers []*http.Header // the reply's headers and trailers, over triple
+}
 
 func (c *capture) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	c.headers = []*http.Header{{}, {}}
+	inv.SetAttribute("response-header", c.headers[0])
+	inv.SetAttribute("response-trailer", c.headers[1])
 	r := next.Invoke(ctx, inv)
 	c.got = r.Attachments()
 	return r
@@ -285,16 +291,14 @@ func TestNothingOfOursIsEchoed(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		echo := p.dial(t, p.serve(t, &Echo{}, nil), client.WithFilter("capture,"+dubbo.ConsumerFilter))
 		var answer string
-		var headers, trailers http.Header
-		require.NoError(t, echo.conn.CallUnary(ctx, []any{"x"}, &answer, "Where",
-			client.WithCallRequestTimeout(callTimeout), client.WithResponseHeader(&headers), client.WithResponseTrailer(&trailers)))
+		require.NoError(t, echo.call(ctx, &answer, "Where", "x"))
 		assert.Equal(t, "x: "+theXID+" AT", answer)
 		echoed := map[string]any{}
 		for key, value := range captured.got {
 			echoed[strings.ToLower(key)] = value
 		}
-		for _, sent := range []http.Header{headers, trailers} {
-			for key, value := range sent {
+		for _, sent := range captured.headers {
+			for key, value := range *sent {
 				echoed[strings.ToLower(key)] = value
 			}
 		}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 
+	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
+
+	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 )
 
 // keyAttempt is the key of the invocation attribute that holds a call's first attempt.
@@ -27,7 +30,7 @@ type attemptKey struct{}
 
 // invokeOnce sends a call at most once, because a retry could do the work twice in one transaction. If dubbo-go's
 // cluster retries the call, invokeOnce returns the result of the first attempt without sending anything. A call that
-// certainly was not sent may be retried.
+// was certainly not sent, or was rejected before its handler ran, may go to another provider.
 func invokeOnce(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	earlier, hasEarlier := inv.GetAttribute(keyAttempt)
 	if !hasEarlier {
@@ -38,28 +41,36 @@ func invokeOnce(ctx context.Context, next base.Invoker, inv base.Invocation) res
 		return earlier.(*attempt).resultForRetry()
 	}
 
+	timeout, hasTimeout := inv.GetAttachment(constant.TimeoutKey)
 	a := &attempt{}
 	inv.SetAttribute(keyAttempt, a)
 	a.result = invoke(context.WithValue(ctx, attemptKey{}, a), next, inv)
 	switch err := a.result.Error(); {
-	case neverSent(err):
+	case didNoWork(err, next, inv):
 		delete(inv.Attributes(), keyAttempt)
+		// The protocol dubbo has rewritten the timeout in a form that it cannot read at the next attempt.
+		delete(inv.Attachments(), constant.TimeoutKey)
+		if hasTimeout {
+			inv.SetAttachment(constant.TimeoutKey, timeout)
+		}
 	case err != nil:
 		inv.SetAttachment(keyAttempt, a)
 	}
 	return a.result
 }
 
+var errSeveralProviders = errors.New("a call in a global transaction goes to one provider; " +
+	"use the cluster failover or failfast, or set Config.AllowRetries if the call is idempotent")
+
 // resultForRetry returns the result to give to a repeated attempt.
 func (a *attempt) resultForRetry() result.Result {
-	if a.result == nil { // The cluster is calling several providers concurrently.
-		return &result.RPCResult{Err: errors.New("a call in a global transaction goes to one provider; " +
-			"use the cluster failover or failfast, or set Config.AllowRetries if the call is idempotent")}
+	if a.result == nil || a.result.Error() == nil { // This is no retry: the application's own strategy calls several providers.
+		return &result.RPCResult{Err: errSeveralProviders}
 	}
 	return a.result
 }
 
-// neverSent reports whether err is an error that dubbo-go returns before it has sent anything.
-func neverSent(err error) bool {
-	return errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker)
+// didNoWork reports whether err proves that the handler of inv has not run.
+func didNoWork(err error, next base.Invoker, inv base.Invocation) bool {
+	return err != nil && (dubboerr.NotSent(err) || dubboerr.IsRejection(err, targetOf(next, inv)))
 }

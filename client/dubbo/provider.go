@@ -4,29 +4,39 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
-	"dubbo.apache.org/dubbo-go/v3/protocol/dubbo/hessian2"
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/errdoc"
+	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 // providerFilter joins incoming calls to their caller's global transaction. It must hold no state of a call, because
 // dubbo-go shares it between calls.
 type providerFilter struct{ policy carry.Policy }
 
+// runningHandlers counts the unary calls that the process is serving.
+var runningHandlers atomic.Int64
+
 // Invoke calls the handler with a context that carries the received transaction. It
 // adds a receipt to the reply: the list of the handler's work, which the commit
 // verifies. The transaction is stored only in that context, so it cannot leak into
 // later calls on the same goroutine.
 func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	if !isStream(inv) { // A stream, such as a health watch, may stay open for ever.
+		runningHandlers.Add(1)
+		defer runningHandlers.Add(-1)
+	}
 	var received carry.Received
 	for key, value := range inv.Attachments() {
 		if value == "" && next.GetURL().Protocol == constant.DubboProtocol {
@@ -41,6 +51,12 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	// sends it back with the reply.
 	removeTransaction(inv.Attachments())
 	delete(inv.Attachments(), keyHeaderConvert)
+	if repeated, ok := inv.GetAttachment(keyRepeated); ok {
+		delete(inv.Attachments(), keyRepeated)
+		if target := targetOf(next, inv); repeated == url.PathEscape(target) {
+			ctx = inflight.WithRepeatedCall(ctx, target)
+		}
+	}
 
 	ctx, in, err := f.policy.Serve(ctx, &received)
 	if err != nil {
@@ -61,6 +77,10 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		return answer.Error()
 	})
 	if err != nil {
+		if dubboerr.IsRejection(err, targetOf(next, inv)) {
+			// The handler has called its own method in another replica. The consumer must not conclude that no work was done.
+			err = fmt.Errorf("%v (in a nested call)", err)
+		}
 		answer.SetError(err)
 		adaptErrorForJava(next, answer, requestKeys)
 	}
@@ -110,8 +130,7 @@ func adaptErrorForJava(next base.Invoker, answer result.Result, requestKeys []st
 
 // javaException converts err to a java.lang.RuntimeException, unless it already is a Java exception.
 func javaException(err error) error {
-	switch err.(type) {
-	case java_exception.Throwabler, *hessian2.GenericException, hessian2.GenericException:
+	if _, _, ok := dubboerr.Exception(err); ok {
 		return err
 	}
 	return java_exception.NewRuntimeException(errdoc.Strip(err.Error()))

@@ -2,7 +2,6 @@ package dubbo
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"net/http"
 	"net/url"
@@ -12,13 +11,12 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
-	"dubbo.apache.org/dubbo-go/v3/protocol/dubbo/hessian2"
 	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
 	"dubbo.apache.org/dubbo-go/v3/remoting"
-	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
@@ -83,8 +81,8 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 	if protocol == constant.TriProtocol {
 		// For a stream, header and trailer stay empty, because a filter cannot see its reply.
-		header := capture(inv, constant.ResponseHeaderKey)
-		trailer := capture(inv, constant.ResponseTrailerKey)
+		header := capture(inv, keyResponseHeader)
+		trailer := capture(inv, keyResponseTrailer)
 		return func(answer result.Result) error { return call.Done(answer.Error(), *header, *trailer) }
 	}
 	return func(answer result.Result) error {
@@ -92,13 +90,19 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 		// dubbo-go discards the attachments of an exception, and with them the
 		// receipt. If the application accepts the provider's errors, keep the call's
 		// work without a receipt.
-		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && isProviderException(err) {
+		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && dubboerr.IsException(err) {
 			call.Pending(nil)
 			return err
 		}
 		return call.Done(err, receiptOf(answer))
 	}
 }
+
+// These attributes tell triple where to store a reply's headers and trailers. dubbo-go 3.3.1 lacks their constants.
+const (
+	keyResponseHeader  = "response-header"
+	keyResponseTrailer = "response-trailer"
+)
 
 // capture returns the map in which triple will store the reply's headers or trailers. It adds the map to inv if the
 // application has not supplied one.
@@ -138,11 +142,4 @@ func wrapCallback(call *carry.Outgoing, inv base.Invocation) bool {
 func receiptOf(answer result.Result) http.Header {
 	receipt, _ := answer.Attachments()[carry.KeyReceipt].(string)
 	return http.Header{carry.KeyReceipt: {receipt}}
-}
-
-// isProviderException reports whether err is an exception from the provider, as opposed to a failure of the transport.
-func isProviderException(err error) bool {
-	_, java := errors.AsType[java_exception.Throwabler](err)
-	_, generic := errors.AsType[*hessian2.GenericException](err)
-	return java || generic
 }

@@ -1,6 +1,8 @@
 package dubbo
 
 import (
+	"sync/atomic"
+
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/common/extension"
 	"dubbo.apache.org/dubbo-go/v3/filter"
@@ -34,13 +36,36 @@ type Config struct {
 }
 
 // Register registers the filters with dubbo-go under their names, and the action context types with its Hessian codec.
-// Call it when the process starts, before you create a client or server that uses the filters. dubbo-go panics on a
-// filter name that it does not know.
+// Use it instead of [Setup] if only some clients and servers are to take part in transactions. Then add ConsumerFilter
+// and ProviderFilters to those, and close Qiao yourself.
+//
+// Call Register when the process starts, before you create a client or server that uses the filters. dubbo-go panics on
+// a filter name that it does not know.
 //
 // The registration applies to the whole process, because dubbo-go offers no other way. A later call of Register
 // replaces the Config for clients and servers that are created afterwards.
-func Register(cfg Config) {
-	extension.SetFilter(ConsumerFilter, func() filter.Filter { return consumerFilter{cfg} })
-	extension.SetFilter(ProviderFilter, func() filter.Filter { return providerFilter{cfg.Policy} })
+func Register(cfg Config) { register(settings{Config: cfg}) }
+
+// settings holds the arguments of Register or Setup.
+type settings struct {
+	Config
+	// everywhere is true for Setup, which applies to all references and services, and to all their calls.
+	everywhere bool
+}
+
+// registered holds the latest settings.
+var registered atomic.Pointer[settings]
+
+func register(s settings) {
+	registered.Store(&s)
+	extension.SetFilter(ConsumerFilter, func() filter.Filter { return &consumerFilter{cfg: s.Config} })
+	extension.SetFilter(ProviderFilter, func() filter.Filter { return providerFilter{s.Policy} })
+	for _, name := range limiters {
+		extension.SetFilter(watchedPrefix+name, func() filter.Filter {
+			limiter, _ := extension.GetFilter(name)
+			return watchedLimiter{Filter: limiter, allCalls: s.everywhere}
+		})
+	}
+	extension.SetConfigPostProcessor("qiao", chainEditor{})
 	registerActionContexts()
 }

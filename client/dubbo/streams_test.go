@@ -92,7 +92,12 @@ func talkerInfo(iface string) *common.ServiceInfo {
 func talker(t *testing.T, h *Talker, opts ...client.ReferenceOption) *client.Connection {
 	t.Helper()
 	p := transports()[1]
-	address := p.serve(t, h, talkerInfo(p.iface(t)))
+	return dialTalker(t, p.serve(t, h, talkerInfo(p.iface(t))), opts...)
+}
+
+func dialTalker(t *testing.T, address string, opts ...client.ReferenceOption) *client.Connection {
+	t.Helper()
+	p := transports()[1]
 	cli, err := client.NewClient(client.SetClientApplication(application()), client.WithClientRequestTimeout(callTimeout))
 	require.NoError(t, err)
 	opts = append([]client.ReferenceOption{client.WithURL("tri://" + address), client.WithFilter(dubbo.ConsumerFilter)}, opts...)

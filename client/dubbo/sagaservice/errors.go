@@ -4,12 +4,10 @@ import (
 	"errors"
 	"strings"
 
-	"dubbo.apache.org/dubbo-go/v3/protocol/base"
-	"dubbo.apache.org/dubbo-go/v3/protocol/dubbo/hessian2"
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
-	getty "github.com/apache/dubbo-getty"
 	"google.golang.org/grpc/codes"
 
+	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/saga"
 )
 
@@ -36,8 +34,8 @@ func notSent(err error) error {
 // never sent, or got no reply and so may have run.
 func toException(r saga.Request, err error) error {
 	prefix := r.Service + "." + r.Method + ": "
-	if thrown, ok := hessian2.ToGenericException(err); ok {
-		return &saga.Exception{Class: thrown.ExceptionClass, Message: prefix + thrown.ExceptionMessage, Cause: err}
+	if class, message, ok := dubboerr.Exception(err); ok {
+		return &saga.Exception{Class: class, Message: prefix + message, Cause: err}
 	}
 	var status *triple_protocol.Error
 	if errors.As(err, &status) {
@@ -45,9 +43,7 @@ func toException(r saga.Request, err error) error {
 	}
 	text := err.Error()
 	e := &saga.Exception{Class: rpcException, Message: prefix + text, Cause: err}
-	closed := errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) ||
-		errors.Is(err, getty.ErrSessionClosed)
-	if closed || isUnsentError(text) {
+	if dubboerr.NotSent(err) {
 		return notSent(errors.New(e.Message))
 	}
 	if strings.HasPrefix(text, "maybe the client read timeout") {
@@ -55,19 +51,6 @@ func toException(r saga.Request, err error) error {
 	}
 	e.NoAnswer = true
 	return e
-}
-
-// isUnsentError reports whether text belongs to an error that dubbo-go returns before it has sent anything. It compares
-// texts because dubbo-go does not export these errors.
-func isUnsentError(text string) bool {
-	return text == "session not exist" || text == "client have been closed" ||
-		strings.HasPrefix(text, "Failed to connect server ") ||
-		strings.Contains(text, "No provider available for the service")
-}
-
-// isRefusedConnection reports whether text has the message of Unix or Windows for a refused connection.
-func isRefusedConnection(text string) bool {
-	return strings.Contains(text, "connection refused") || strings.Contains(text, "target machine actively refused it")
 }
 
 // tripleException converts a triple status error to a *saga.Exception. A status has no exception class, so the class is
@@ -83,9 +66,7 @@ func tripleException(prefix string, status *triple_protocol.Error) error {
 	e := &saga.Exception{Class: "gRPC " + code.String(), Also: []string{rpcException}, Message: prefix + text, Cause: status}
 	switch code {
 	case codes.Unavailable:
-		// An error from the wire does not prove that the call was not sent. The provider may be passing on the error of
-		// a call that it made itself.
-		e.NotSent = !triple_protocol.IsWireError(status) && isRefusedConnection(text)
+		e.NotSent = dubboerr.NotSent(status)
 		e.NoAnswer = !e.NotSent
 	case codes.DeadlineExceeded:
 		e.Also = append(e.Also, socketTimeout, ioException)

@@ -43,6 +43,11 @@ func TestExceptionsAsResults(t *testing.T) {
 	assert.Nil(t, reply)
 }
 
+// genericService is a reference whose Invoke dubbo-go fills in.
+type genericService struct {
+	Invoke func(ctx context.Context, method string, types []string, args []hessian.Object) (any, error) `dubbo:"$invoke"`
+}
+
 // dubbo-go's cluster layer must not retry a generic call that is part of a transaction.
 func TestGenericCallsAreSentOnce(t *testing.T) {
 	for name := range protocols() {
@@ -53,7 +58,9 @@ func TestGenericCallsAreSentOnce(t *testing.T) {
 			serve(t, name, iface, address, shop)
 			c, err := client.NewClient(client.SetClientApplication(application()), client.WithClientFilter(dubbo.ConsumerFilter))
 			require.NoError(t, err)
-			service, err := c.NewGenericService(iface, client.WithURL(name+"://"+address), client.WithProtocol(name))
+			service := new(genericService)
+			_, err = c.NewService(service, client.WithInterface(iface), client.WithURL(name+"://"+address), client.WithProtocol(name),
+				client.WithGeneric(), client.WithSerialization(constant.Hessian2Serialization))
 			require.NoError(t, err)
 			_, err = service.Invoke(xid.NewContext(t.Context(), "127.0.0.1:8091:7"), "Pay", []string{"long"}, []hessian.Object{int64(-1)})
 			require.ErrorContains(t, err, "less than nothing")

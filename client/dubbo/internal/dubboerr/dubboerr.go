@@ -1,0 +1,77 @@
+// Package dubboerr classifies the errors of dubbo-go's calls: whether a call has certainly done no work, and whether an
+// error is a provider's exception. It works with dubbo-go 3.3.1 and 3.3.2.
+package dubboerr
+
+import (
+	"errors"
+	"net"
+	"reflect"
+	"strings"
+
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
+	getty "github.com/apache/dubbo-getty"
+	"github.com/apache/dubbo-go-hessian2/java_exception"
+)
+
+// NotSent reports whether err proves that the call never left this process as a whole. An error from the provider proves
+// nothing, whatever its text, because the provider may be passing on the error of a call that it made itself.
+func NotSent(err error) bool {
+	if err == nil || triple_protocol.IsWireError(err) || IsException(err) {
+		return false
+	}
+	if errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) || errors.Is(err, getty.ErrSessionClosed) {
+		return true
+	}
+	if failed, ok := errors.AsType[*net.OpError](err); ok {
+		// Over dubbo, each call is one write. Over triple, the failed write may belong to another call on the connection.
+		_, overTriple := errors.AsType[*triple_protocol.Error](err)
+		return failed.Op == "dial" || (failed.Op == "write" && !overTriple)
+	}
+	// dubbo-go does not export the remaining errors.
+	text := err.Error()
+	return text == "session not exist" || text == "client have been closed" || text == "provider is closing" ||
+		strings.HasPrefix(text, "Failed to connect server ") ||
+		strings.HasPrefix(text, "failed to create client connection to ") ||
+		(strings.HasPrefix(text, "Failed to invoke the method ") && strings.Contains(text, "No provider "))
+}
+
+// Rejection returns the text of the error for a call that a limiter has kept from its handler. target names the called
+// method, as in "shop.stock/take". Consumers recognize this text, so it must not change.
+func Rejection(target string) string {
+	return "a limit or a shutdown has rejected the call of " + target + " before its handler ran; try again later"
+}
+
+// IsRejection reports whether err is the Rejection of target. dubbo-go adds prefixes to the text on its way.
+func IsRejection(err error, target string) bool {
+	return err != nil && strings.HasSuffix(err.Error(), Rejection(target))
+}
+
+// IsException reports whether err is or wraps a Java exception, which is how the protocol dubbo transports every error
+// of a handler.
+func IsException(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if _, _, ok := Exception(err); ok {
+			return true
+		}
+	}
+	return false
+}
+
+// Exception returns the class and the message of err, if err is a Java exception.
+func Exception(err error) (class, message string, ok bool) {
+	switch thrown := err.(type) {
+	case *java_exception.DubboGenericException:
+		return thrown.ExceptionClass, thrown.ExceptionMessage, true
+	case java_exception.DubboGenericException:
+		return thrown.ExceptionClass, thrown.ExceptionMessage, true
+	case java_exception.Throwabler:
+		return thrown.JavaClassName(), thrown.Error(), true
+	}
+	// The type hessian2.GenericException cannot be named here, because dubbo-go 3.3.1 lacks it.
+	v := reflect.Indirect(reflect.ValueOf(err))
+	if v.Kind() != reflect.Struct || v.Type().String() != "hessian2.GenericException" {
+		return "", "", false
+	}
+	return v.FieldByName("ExceptionClass").String(), v.FieldByName("ExceptionMessage").String(), true
+}

@@ -1,0 +1,34 @@
+package dubbo_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// go.mod requires the oldest supported dubbo-go, and replaces it with the newest. This test drops the replacement.
+func TestWithTheOldestDubboGo(t *testing.T) {
+	testenv.Integration(t)
+	testenv.UsesTree()
+	dir := t.TempDir()
+	for _, name := range []string{"go.mod", "go.sum"} {
+		text, err := os.ReadFile(name)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), text, 0o600))
+	}
+	// dubbo-go 3.3.1 answers 404 for the second test's second service, although that service has no filter of Qiao's.
+	skipped := t.Name() + "|TestWhereTheProviderFilterIsNamed/tri"
+	modfile := "-modfile=" + filepath.Join(dir, "go.mod")
+	for _, args := range [][]string{
+		{"mod", "edit", modfile, "-dropreplace=dubbo.apache.org/dubbo-go/v3"},
+		{"test", modfile, "-mod=mod", "-vet=off", "-skip=" + skipped, "."},
+	} {
+		out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+	}
+}

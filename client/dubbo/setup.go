@@ -1,0 +1,78 @@
+package dubbo
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"dubbo.apache.org/dubbo-go/v3/common/constant"
+	"dubbo.apache.org/dubbo-go/v3/common/extension"
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+)
+
+// App is the part of *qiao.App that Setup needs. A *client.Client has it too.
+type App interface {
+	Close(context.Context) error
+}
+
+// Setup makes every Dubbo client and server of the process take part in global transactions. Call it once, before
+// dubbo.NewInstance, dubbo.Load or config.Load:
+//
+//	q, err := qiao.Connect(ctx, "orders", "127.0.0.1:8091")
+//	qiaodubbo.Setup(q)
+//	ins, err := dubbo.NewInstance(dubbo.WithName("orders"), …)
+//
+// Setup adds Qiao's filters after dubbo-go's default filters and your own. A call that a rate limit or a shutdown
+// rejects then fails, also outside of transactions, where dubbo-go would return an empty success.
+//
+// At SIGTERM, dubbo-go ends the process without running deferred calls. So Setup closes app during dubbo-go's shutdown:
+// after the servers have stopped accepting calls, and while the clients can still make them.
+func Setup(app App) { SetupWith(app, Config{}) }
+
+// SetupWith is like [Setup], with further settings.
+func SetupWith(app App, cfg Config) {
+	register(settings{Config: cfg, everywhere: true})
+	closeApp := sync.OnceFunc(func() { closeAfterHandlers(app) })
+	for _, name := range []string{constant.DubboProtocol, constant.TriProtocol} {
+		if p := importedProtocol(name); p != nil {
+			extension.SetProtocol(name, func() base.Protocol { return closingProtocol{p, closeApp} })
+		}
+	}
+	extension.AddCustomShutdownCallback(closeApp) // The process may use neither protocol.
+}
+
+// importedProtocol returns the named protocol, or nil if the program has not imported it.
+func importedProtocol(name string) base.Protocol {
+	defer func() { _ = recover() }() // dubbo-go offers no other way to ask.
+	return extension.GetProtocol(name)
+}
+
+// closingProtocol closes the App before the protocol is destroyed. dubbo-go's shutdown callbacks run too late for that:
+// by then, the calls of running transactions, sagas and message relays would already have failed.
+type closingProtocol struct {
+	base.Protocol
+	closeApp func()
+}
+
+func (p closingProtocol) Destroy() {
+	p.closeApp()
+	p.Protocol.Destroy()
+}
+
+// closeTimeout limits closeAfterHandlers. With dubbo-go's own waits of up to 9 s, the shutdown fits into the 30 s that
+// Kubernetes allows by default.
+const closeTimeout = 20 * time.Second
+
+// closeAfterHandlers closes app once the running handlers have returned. dubbo-go waits only 3 s for them.
+func closeAfterHandlers(app App) {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	// Leave half of the time to Close, in case a handler never returns.
+	for giveUp := time.Now().Add(closeTimeout / 2); runningHandlers.Load() > 0 && time.Now().Before(giveUp); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	if err := app.Close(ctx); err != nil {
+		slog.Warn("Qiao did not close cleanly at dubbo-go's shutdown; the coordinator and other replicas finish its work", "error", err)
+	}
+}

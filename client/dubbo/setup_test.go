@@ -1,0 +1,190 @@
+package dubbo_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"dubbo.apache.org/dubbo-go/v3/client"
+	"dubbo.apache.org/dubbo-go/v3/common/constant"
+	_ "dubbo.apache.org/dubbo-go/v3/registry/protocol" // dubbo-go 3.3.1 needs it for its shutdown
+	"dubbo.apache.org/dubbo-go/v3/server"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+// setupVariable is set in a process that runs one test of Setup, which changes the whole process for good.
+const setupVariable = "QIAO_TEST_DUBBO_SETUP"
+
+// inOwnProcess runs the calling test in a new process, and returns that process's output. In that process, it calls test.
+func inOwnProcess(t *testing.T, test func()) (output string, isParent bool) {
+	t.Helper()
+	if os.Getenv(setupVariable) != "" {
+		test()
+		return "", false
+	}
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=3m")
+	cmd.Env = append(os.Environ(), setupVariable+"=1")
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return string(out), true
+}
+
+type closerFunc func(context.Context) error
+
+func (f closerFunc) Close(ctx context.Context) error { return f(ctx) }
+
+// These options leave the choice of filters to dubbo-go and Setup.
+var (
+	noServerFilters = server.WithFilter("")
+	noClientFilters = client.WithFilter("")
+)
+
+func TestSetupAddsTheFiltersAndKeepsTheDefaults(t *testing.T) {
+	inOwnProcess(t, func() {
+		dubbo.Setup(closerFunc(func(context.Context) error { return nil }))
+		in := xid.NewContext(t.Context(), theXID)
+		onEachTransport(t, func(t *testing.T, p transport) {
+			for name, filters := range map[string]server.ServiceOption{"default": noServerFilters, "own": server.WithFilter("tps"), "qiao": server.WithFilter(dubbo.ProviderFilters)} {
+				t.Run(name, func(t *testing.T) {
+					echo := p.dial(t, p.serve(t, &Echo{}, nil, filters, server.WithTpsLimiter("by-name")), noClientFilters)
+					got, err := echo.where(in, "x")
+					require.NoError(t, err)
+					assert.Equal(t, "x: "+theXID+" AT", got)
+					assert.ErrorContains(t, echo.calling("over")(t.Context()), rejected, "also outside of a transaction")
+				})
+			}
+			t.Run("token", func(t *testing.T) {
+				echo := p.dial(t, p.serve(t, &Echo{}, nil, noServerFilters, server.WithToken("secret")), noClientFilters)
+				assert.ErrorContains(t, echo.calling("x")(in), "Invalid token")
+			})
+		})
+	})
+}
+
+// Slow is a service whose handler outlasts dubbo-go's own wait for it at a shutdown.
+type Slow struct {
+	started  chan struct{}
+	release  chan struct{}
+	returned atomic.Bool
+}
+
+func (s *Slow) Where(_ context.Context, name string) (string, error) {
+	if name == "slow" {
+		close(s.started)
+		<-s.release
+		s.returned.Store(true)
+	}
+	return name, nil
+}
+
+func TestSetupClosesTheAppAfterTheHandlersAndBeforeTheClients(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		t.Parallel()
+		output, isParent := inOwnProcess(t, func() {
+			handler := &Slow{started: make(chan struct{}), release: make(chan struct{})}
+			var self atomic.Pointer[remote]
+			dubbo.Setup(closerFunc(func(ctx context.Context) error {
+				// Only a client that still works can learn that the server rejects its call.
+				fmt.Println("closing:", handler.returned.Load(), self.Load().calling("x")(ctx))
+				return nil
+			}))
+			// Without its shutdown filter, the client keeps calling a provider that is closing.
+			remote := p.dial(t, p.serve(t, handler, nil, noServerFilters), client.WithFilter("-"+constant.GracefulShutdownConsumerFilterKey))
+			self.Store(&remote)
+			go func() { _ = remote.calling("slow")(context.Background()) }()
+			<-handler.started
+			process, err := os.FindProcess(os.Getpid())
+			require.NoError(t, err)
+			require.NoError(t, process.Signal(syscall.SIGTERM))
+			require.Eventually(t, func() bool { return remote.calling("x")(t.Context()) != nil }, callTimeout, 10*time.Millisecond)
+			close(handler.release)
+			select {} // dubbo-go ends the process.
+		})
+		if isParent {
+			assert.Regexp(t, "closing: true .*"+rejected, output)
+		}
+	})
+}
+
+// Orders is a provider that begins a transaction. Its first run ends only after the consumer has repeated the call.
+type Orders struct {
+	place    func(ctx context.Context, key string, fn func(context.Context) (int64, error)) (int64, error)
+	insert   func(context.Context) (int64, error)
+	calls    atomic.Int32
+	repeated chan struct{}
+}
+
+func (o *Orders) Place(ctx context.Context, key string) (int64, error) {
+	call := o.calls.Add(1)
+	if call == 2 {
+		close(o.repeated)
+	}
+	return o.place(context.WithoutCancel(ctx), key, func(ctx context.Context) (int64, error) {
+		<-o.repeated
+		return o.insert(ctx)
+	})
+}
+
+func TestARepeatedCallNeedsAKey(t *testing.T) {
+	for _, withKey := range []bool{true, false} {
+		t.Run(fmt.Sprint("key=", withKey), func(t *testing.T) {
+			p := transports()[1]
+			var log syncbuf.Buffer
+			q, err := qiao.ConnectWith(t.Context(), qiao.Config{ApplicationID: "orders", Addresses: []string{servertest.Start(t)}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			require.NoError(t, err)
+			defer func() { assert.NoError(t, q.Close(context.Background())) }()
+			db, err := q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
+			require.NoError(t, err)
+			_, err = db.Exec(ordersDDL)
+			require.NoError(t, err)
+			once, err := qiao.SetupOnce[int64](t.Context(), q, db, "place-order")
+			require.NoError(t, err)
+
+			orders := &Orders{place: once.Run, repeated: make(chan struct{}), insert: func(ctx context.Context) (int64, error) {
+				_, err := db.ExecContext(ctx, "INSERT INTO orders (item, n) VALUES ('hat', 1)")
+				return 17, err
+			}}
+			if !withKey {
+				orders.place = func(ctx context.Context, _ string, fn func(context.Context) (int64, error)) (id int64, err error) {
+					err = q.Run(ctx, "place-order", func(ctx context.Context) error {
+						id, err = fn(ctx)
+						return err
+					})
+					return id, err
+				}
+			}
+			consumer, err := client.NewClient(client.SetClientApplication(application())) // with the default timeout of 3 s
+			require.NoError(t, err)
+			conn, err := consumer.NewService(&withoutIDL{}, append(p.client,
+				client.WithInterface(p.iface(t)), client.WithURL("tri://"+p.serve(t, orders, nil)), client.WithFilter(dubbo.ConsumerFilter))...)
+			require.NoError(t, err)
+			var id int64
+			require.NoError(t, conn.CallUnary(t.Context(), []any{"order-1"}, &id, "Place"))
+			assert.EqualValues(t, 17, id)
+
+			const warning = "a repeated call begins a transaction"
+			if !withKey {
+				assert.Contains(t, log.String(), warning)
+				return
+			}
+			assert.NotContains(t, log.String(), warning)
+			var placed int
+			require.NoError(t, db.QueryRow("SELECT count(*) FROM orders").Scan(&placed))
+			assert.Equal(t, 1, placed)
+		})
+	}
+}
