@@ -1,18 +1,17 @@
 // Package dubbo passes a global transaction from a consumer to a provider over dubbo-go, so that the provider's changes
 // commit or roll back with the consumer's. It supports the protocols dubbo (Hessian2) and triple, with unary calls and
-// streams.
+// streams, in dubbo-go 3.3.1 and 3.3.2.
 //
-// Call [Register] when the process starts. Then add [ConsumerFilter] to each client, and [ProviderFilters] to each
-// server:
+// Call [Setup] when the process starts. It applies to every client and server that you create afterwards:
 //
-//	dubbo.Register(dubbo.Config{})
-//	cli, err := client.NewClient(client.WithClientFilter(dubbo.ConsumerFilter))
-//	err = srv.RegisterService(handler, server.WithFilter(dubbo.ProviderFilters))
+//	q, err := qiao.Connect(ctx, "orders", "127.0.0.1:8091")
+//	qiaodubbo.Setup(q)
+//	ins, err := dubbo.NewInstance(dubbo.WithName("orders"), …)
 //
-// By default, a call inside a transaction is not retried, because a retry could do the work twice: see
-// Config.AllowRetries. [Try] serves a TCC action over Dubbo.
+// A call inside a transaction goes to another provider only if its handler has certainly not run, because a retry could
+// otherwise do the work twice: see Config.AllowRetries. [Try] serves a TCC action to Java consumers.
 //
 // The attachments are the same as in Seata's Java filter (dubbo-filter-seata of the Dubbo project), so either end may
-// be a Java service. This package is a separate Go module, because dubbo-go has many dependencies. docs/dubbo.md has
-// the details, and the pitfalls of dubbo-go.
+// be a Java service. This package is a separate Go module, because dubbo-go has many dependencies. docs/dubbo.md is the
+// guide, and docs/dubbo-reference.md has the details.
 package dubbo

@@ -1,7 +1,7 @@
 // Package sagaservice lets the states of a saga's state machine call Dubbo services, which may be written in Java or
 // Go. It makes generic calls, so you do not need the providers' interfaces.
 //
-// Call dubbo.Register first. Then create an [Invoker] with [New], and put it into saga.Config.Invokers under the
+// Call dubbo.Setup first. Then create an [Invoker] with [New], and put it into saga.Config.Invokers under the
 // ServiceType that your states use. [Config] says how each service is reached:
 //
 //	invoker := sagaservice.New(sagaservice.Config{
@@ -74,7 +74,7 @@ type Invoker struct {
 	createLock chan struct{}
 }
 
-// New returns an Invoker. Call dubbo.Register before the Invoker's first call.
+// New returns an Invoker. Call dubbo.Setup or dubbo.Register before the Invoker's first call.
 //
 // The Invoker creates each Dubbo reference on first use. References live as long as the process, because dubbo-go
 // destroys them only when it shuts down its protocols.
