@@ -34,6 +34,14 @@
 //		return takeStock(ctx, web, item) // if this call fails, the new order is deleted again
 //	})
 //
+// # Running a transaction only once
+//
+// Clients repeat requests, and after [ErrOutcomeUnknown] you cannot tell whether a transaction has committed. A [Once]
+// makes a repetition safe. For a key that has committed, it returns the stored result instead of calling the function:
+//
+//	orders, err := qiao.SetupOnce[Order](ctx, q, db, "place-order")
+//	order, err := orders.Run(ctx, orderNumber, placeOrder)
+//
 // # Writes outside of a transaction
 //
 // A write that gets the wrong context would survive a rollback. So the database refuses writes that have no transaction,
@@ -51,14 +59,18 @@
 //
 // # Further packages
 //
-// This package is a thin layer over the packages client, datasource and tm, with their safe defaults (preset 2).
-// [App.Client] connects it to the rest of the SDK:
+// These packages each start with a function Setup, which takes the App. [App.Close] ends what it has started:
 //
-//   - [github.com/qiao-tx/qiao/client/grpc] carries a transaction over gRPC. Adapters for Dubbo, Connect and gin are
-//     beside it.
-//   - [github.com/qiao-tx/qiao/rm/tcc] adds work outside of a database, with try, confirm and cancel functions.
+//   - [github.com/qiao-tx/qiao/rm/tcc/fence] adds work that you undo yourself, with try, confirm and cancel functions.
 //   - [github.com/qiao-tx/qiao/saga] runs long processes whose steps are undone by compensations.
 //   - [github.com/qiao-tx/qiao/outbox] sends messages only if the transaction commits.
+//
+// Package qiao is a thin layer over the packages client, datasource and tm, with their safe defaults (preset 2).
+// [App.Client] connects it to the rest of the SDK:
+//
+//   - [github.com/qiao-tx/qiao/client/dubbo] and [github.com/qiao-tx/qiao/client/grpc] carry a transaction over Dubbo
+//     and gRPC. Adapters for Connect and gin are beside them.
+//   - [github.com/qiao-tx/qiao/rm/tcc] adds work outside of a database, such as a payment.
 //   - [github.com/qiao-tx/qiao/client/naming] finds coordinators in a registry.
 //   - [github.com/qiao-tx/qiao/server/servertest] runs a coordinator inside a test.
 //

@@ -1,17 +1,20 @@
 // Package outbox sends a message to a broker if, and only if, the transaction that wrote the message commits. You write
 // the message into a table, the outbox, in the same transaction as your own rows. A relay sends it after the commit.
 //
-//   - [Open] returns the outbox of a database from datasource.Open. Create its tables first, with [CreateTables].
+//   - [Setup] returns the outbox of a database, creates its tables, and runs the relay. The relay passes committed
+//     messages to your function, which sends them to the broker.
 //   - [Outbox.Put] writes messages in your transaction.
-//   - [StartRelay] passes committed messages to your function, which sends them to the broker. You can run it in one
-//     process or in several.
+//   - [SetupInbox] returns an [Inbox], with which a consumer skips duplicates. Delivery is at least once.
 //
-// The package's example is a complete program. Inside a transaction, you only call Put:
+// In this example, q comes from qiao.Connect, and db from q.OpenDB. q.Close stops the relay:
 //
-//	err := out.Put(ctx, tx, outbox.Message{Topic: "orders", Key: "alice", Body: body})
+//	out, err := outbox.Setup(ctx, q, db, send)
+//	…
+//	err = out.Put(ctx, tx, outbox.Message{Topic: "orders", Key: "alice", Body: body})
 //
-// Messages with the same key are sent in order. Delivery is at least once, so consumers must tolerate duplicates; an
-// [Inbox] does that for them. A message that keeps failing is set aside, so monitor [Outbox.Backlog].
+// Messages with the same key are sent in order. A message that keeps failing is set aside, so monitor [Outbox.Backlog].
+//
+// Without package qiao, or for a relay in a separate process, use [CreateTables], [Open] and [StartRelay].
 //
 // # How it works
 //

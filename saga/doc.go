@@ -2,18 +2,23 @@
 // compensation that undoes it. If the saga fails, the engine runs the compensations in reverse order. Use a saga for a
 // long process, such as an order that waits for its payment.
 //
-//   - [Open] returns an [Engine]. The engine needs a log from [github.com/qiao-tx/qiao/saga/sagalog], in which it
-//     records each saga's progress.
 //   - [Code] turns a Go function into a saga, and [Step] runs one step of that function. You can also write a saga as a
 //     state machine in Seata's JSON language, and pass it to [Engine.Define].
-//   - [Engine.Recover] continues the sagas that a crash has interrupted. Call it once the engine has all its sagas and
-//     services.
+//   - [Setup] returns an [Engine], which records each saga's progress in a log in your database. Setup creates the log's
+//     tables, and continues the sagas that a crash has interrupted.
 //
-// The package's example is the shortest complete program. The example of Open keeps the log in a database, and the
-// example of Code waits for a signal.
+// In this example, q comes from qiao.Connect, and db from q.OpenDB. q.Close closes the engine:
 //
-// A saga needs no coordinator. With a coordinator, each saga is a global transaction: its ID is the XID, and each step
-// is a branch. The coordinator then retries or rolls back a saga that does not end.
+//	order := saga.Code("order", "1", placeOrder)
+//	engine, err := saga.Setup(ctx, q, db, order)
+//	…
+//	started, err := order.StartOnce(ctx, engine, "order-17", input)
+//
+// Each saga is then a global transaction: its ID is the XID, and each step is a branch. The coordinator retries or rolls
+// back a saga that does not end. The example of Code waits for a signal.
+//
+// To run sagas without a coordinator, use [Open] with a log from [github.com/qiao-tx/qiao/saga/sagalog], and call
+// [Engine.Recover] once the engine has all its sagas and services. The package's example keeps its log in memory.
 //
 // # Steps must be idempotent
 //

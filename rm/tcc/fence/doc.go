@@ -13,18 +13,20 @@
 //
 // # Getting started
 //
-// Create the table with [CreateTable], and a [Fence] with [New]. On PostgreSQL use [NewPostgreSQL], and behind the
-// sharding proxy Arana use [NewSharded]. Then let [Guard] wrap an [Action] for tcc.Register, whose example is a
-// complete program:
+// [Setup] registers an [Action] behind the fence of a database. It creates the table, and deletes old records until
+// q.Close. Here q comes from qiao.Connect, and db from q.OpenDB:
 //
-//	f, err := fence.New(db, "")
-//	…
-//	reserve, err := tcc.Register(ctx, c.RM(), fence.Guard(f, fence.Action[Order]{
+//	reserve, err := fence.Setup(ctx, q, db, fence.Action[Order]{
 //		Name: "reserve", Try: try, Confirm: confirm, Cancel: cancel,
-//	}))
+//	})
+//	…
+//	err = q.Run(ctx, "place-order", func(ctx context.Context) error { return reserve.Try(ctx, order) })
 //
-// A service that a saga calls uses [Fence.Step] and [Fence.Compensate] instead of Guard. [StartCleaner] deletes old
-// records.
+// The command "qiao gen tcc --setup" writes the registration for an annotated interface. A service that a saga calls
+// gets its [Fence] from [Open], and uses [Fence.Step] and [Fence.Compensate].
+//
+// Without package qiao, create the table with [CreateTable], and a Fence with [New] or [NewPostgreSQL]. Behind the
+// sharding proxy Arana, use [NewSharded]. Then let [Guard] wrap an Action for tcc.Register, and call [StartCleaner].
 //
 // # Design notes
 //
