@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +35,8 @@ that are likely to refuse work that seata-go accepted.
 
 By default, migrate only prints a diff. Add --write to change the files. On standard
 error, it lists the changes that you must make by hand, with file and line, and the
-commands that complete the migration.
+commands that complete the migration. If the program uses a dubbo-go older than v3.3.1,
+the list also explains the upgrade that Qiao's Dubbo adapter needs.
 
 The program does not need to compile, and nothing is downloaded. Generated files and
 vendor directories are not changed.`,
@@ -88,11 +92,7 @@ func (f *migrateFlags) run(ctx context.Context, dir string, out, stderr io.Write
 			return err
 		}
 	}
-	version := "latest"
-	if running := build.Read(); running.Requirable() {
-		version = running.Version
-	}
-	plan, err := migrate.New(dir, version)
+	plan, err := migrate.New(dir, chooseSDK(build.Read()))
 	if err != nil {
 		return err
 	}
@@ -105,6 +105,28 @@ func (f *migrateFlags) run(ctx context.Context, dir string, out, stderr io.Write
 		return f.printJSON(plan, out)
 	}
 	return f.print(plan, out, stderr)
+}
+
+// checkoutPlaceholder stands for the directory of Qiao's source in the printed commands, if that directory is unknown.
+const checkoutPlaceholder = "/path/to/qiao"
+
+// chooseSDK decides how the migrated modules get Qiao's SDK. Like "qiao new", it prefers a checkout if this program was
+// built from source, because go get cannot download a version that is not published.
+func chooseSDK(running build.Info) migrate.AddSDK {
+	checkout := ""
+	if !running.Fetched() {
+		checkout = findQiaoCheckout()
+	}
+	if checkout == "" && running.Requirable() {
+		return migrate.GoGet(running.Version)
+	}
+	return func(modules []string) (commands []string) {
+		for _, module := range modules {
+			dir := filepath.Join(cmp.Or(checkout, checkoutPlaceholder), strings.TrimPrefix(module, "github.com/qiao-tx/qiao"))
+			commands = append(commands, "go mod edit -replace "+shellQuote(module+"="+filepath.ToSlash(dir)))
+		}
+		return commands
+	}
 }
 
 func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
@@ -173,6 +195,10 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, stderr io.Writer) error {
 			command = fmt.Sprintf("(cd %s && %s)", shellQuote(dir), command)
 		}
 		fmt.Fprintln(stderr, "  "+command)
+	}
+	if slices.ContainsFunc(plan.Next, func(s migrate.Step) bool { return strings.Contains(s.Command, "="+checkoutPlaceholder) }) {
+		fmt.Fprintf(stderr, "\nWrite the directory of your clone of Qiao in place of %s. "+
+			"This build of qiao is no published version, so Go cannot download its SDK.\n", checkoutPlaceholder)
 	}
 	return nil
 }

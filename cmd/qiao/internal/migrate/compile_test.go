@@ -32,7 +32,7 @@ func TestWhatIsWrittenCompiles(t *testing.T) {
 			}
 			return d.Expected
 		})
-		plan, err := New(dir, "latest")
+		plan, err := New(dir, GoGet("v1.2.3"))
 		require.NoError(t, err)
 		require.NoError(t, plan.Write())
 		require.NoError(t, filepath.WalkDir(dir, func(file string, _ fs.DirEntry, err error) error {

@@ -48,7 +48,7 @@ func TestThePageAgrees(t *testing.T) {
 		dir := t.TempDir()
 		write(t, dir, "go.mod", "module example.com/m\n")
 		write(t, dir, "main.go", strings.Replace(harness, "EXAMPLE", row[1], 1))
-		plan, err := New(dir, "latest")
+		plan, err := New(dir, GoGet("v1.2.3"))
 		require.NoError(t, err)
 		i := slices.IndexFunc(plan.Files, func(f File) bool { return f.Name == "main.go" })
 		require.GreaterOrEqual(t, i, 0)

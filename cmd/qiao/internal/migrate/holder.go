@@ -60,6 +60,9 @@ $register}
 // Close ends the connections, after the work that the coordinator has asked for. Call it before the program ends.
 func Close(ctx context.Context) error { return current().Close(ctx) }
 
+// Client returns the client itself, which qiaodubbo.Setup takes.
+func Client() *client.Client { return current() }
+
 // TM begins and ends global transactions.
 func TM() *tm.Manager { return current().TM() }
 

@@ -23,12 +23,12 @@ func TestPrograms(t *testing.T) {
 				write(t, dir, d.CmdArgs[0].Key, d.Input+"\n")
 				return ""
 			}
-			plan, err := New(dir, "v1.2.3")
+			plan, err := New(dir, GoGet("v1.2.3"))
 			require.NoError(t, err)
 			diff, err := plan.Diff()
 			require.NoError(t, err)
 			require.NoError(t, plan.Write())
-			again, err := New(dir, "v1.2.3")
+			again, err := New(dir, GoGet("v1.2.3"))
 			require.NoError(t, err)
 			require.Empty(t, again.Files, "it changes what it has written")
 			return diff + listed(plan)
@@ -68,7 +68,7 @@ func TestFormOfFiles(t *testing.T) {
 	crlf := func(text string) string { return "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n") }
 	write(t, dir, "main.go", crlf(small))
 	require.NoError(t, os.Chmod(filepath.Join(dir, "main.go"), 0o755))
-	plan, err := New(dir, "latest")
+	plan, err := New(dir, GoGet("v1.2.3"))
 	require.NoError(t, err)
 	require.NoError(t, plan.Write())
 	got, err := os.ReadFile(filepath.Join(dir, "main.go"))
@@ -86,13 +86,13 @@ func TestAllOrNone(t *testing.T) {
 	write(t, dir, "go.mod", "module example.com/m\n")
 	write(t, dir, "a/main.go", small)
 	write(t, dir, "b/main.go", small)
-	plan, err := New(dir, "latest")
+	plan, err := New(dir, GoGet("v1.2.3"))
 	require.NoError(t, err)
 	require.Len(t, plan.Files, 3)
 	write(t, dir, "b/main.go", small+"// edited\n")
 	require.ErrorContains(t, plan.Write(), "has changed meanwhile")
 
-	plan, err = New(dir, "latest")
+	plan, err = New(dir, GoGet("v1.2.3"))
 	require.NoError(t, err)
 	plan.Files[2].New = bytes.Clone(plan.Files[2].New)
 	plan.Files = append(plan.Files, File{Name: "a", New: []byte("x")}) // writing fails, because "a" is a directory
@@ -110,13 +110,20 @@ func TestAllOrNone(t *testing.T) {
 
 func TestWrongDirectories(t *testing.T) {
 	dir := t.TempDir()
-	_, err := New(filepath.Join(dir, "missing"), "latest")
+	_, err := New(filepath.Join(dir, "missing"), GoGet("v1.2.3"))
 	require.ErrorIs(t, err, os.ErrNotExist)
-	_, err = New(dir, "latest")
+	_, err = New(dir, GoGet("v1.2.3"))
 	require.ErrorContains(t, err, "go mod init")
 	write(t, dir, "go.mod", "module example.com/m\n")
 	write(t, dir, "sub/x.go", small)
-	_, err = New(filepath.Join(dir, "sub"), "latest")
+	_, err = New(filepath.Join(dir, "sub"), GoGet("v1.2.3"))
 	require.ErrorContains(t, err, dir+": give that directory")
 	require.ErrorIs(t, CheckCommitted(t.Context(), dir), ErrNotCommitted)
+}
+
+// The upgrade that migrate announces must be the one that the adapter causes.
+func TestOldestDubboGoIsTheAdaptersRequirement(t *testing.T) {
+	goMod, err := os.ReadFile("../../../../client/dubbo/go.mod")
+	require.NoError(t, err)
+	assert.Contains(t, string(goMod), "\t"+dubboGoModule+" "+oldestDubboGo+"\n")
 }

@@ -50,9 +50,22 @@ type Step struct {
 	Command string `json:"command"`
 }
 
-// New reads the Go modules in and below dir, and plans their migration. version is the SDK version that the modules
-// will require.
-func New(dir, version string) (*Plan, error) {
+// AddSDK returns the commands that make the given modules of Qiao available to a user's module.
+type AddSDK func(modules []string) (commands []string)
+
+// GoGet returns the AddSDK for a published version of the SDK.
+func GoGet(version string) AddSDK {
+	return func(modules []string) []string {
+		command := "go get"
+		for _, module := range modules {
+			command += " " + module + "@" + version
+		}
+		return []string{command}
+	}
+}
+
+// New reads the Go modules in and below dir, and plans their migration.
+func New(dir string, addSDK AddSDK) (*Plan, error) {
 	t, err := readTree(dir)
 	if err != nil {
 		return nil, err
@@ -92,11 +105,19 @@ func New(dir, version string) (*Plan, error) {
 		p.Left = append(p.Left, left...)
 	}
 	for _, m := range t.modules {
-		if names, ok := driversByModule[m]; ok {
-			if err := p.addHolderAndCommands(m, names, version); err != nil {
-				return nil, err
-			}
+		names, changes := driversByModule[m]
+		hasTasks := slices.ContainsFunc(p.Left, func(l Left) bool { return t.moduleOf(l.File) == m })
+		if !changes && !hasTasks {
+			continue
 		}
+		usesDubbo := p.addDubboTasks(t, m)
+		if !changes {
+			continue
+		}
+		if err := p.addHolder(m, names); err != nil {
+			return nil, err
+		}
+		p.addCommands(m, usesDubbo, addSDK)
 	}
 
 	slices.SortFunc(p.Files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
@@ -148,10 +169,9 @@ func (p *Plan) addFile(r *rewriter) (yamlNames []string, err error) {
 	return yamlNames, nil
 }
 
-// addHolderAndCommands adds the holder and the follow-up commands for a changed
-// module. The holder is a generated package that holds the program's Qiao client, in
-// place of seata-go's global client. An existing holder is never overwritten.
-func (p *Plan) addHolderAndCommands(m *module, driverNames map[string]bool, version string) error {
+// addHolder adds the holder for a changed module. The holder is a generated package that holds the program's Qiao client,
+// in place of seata-go's global client. An existing holder is never overwritten.
+func (p *Plan) addHolder(m *module, driverNames map[string]bool) error {
 	file := File{Name: m.holderFile(), New: generateHolder(driverNames)}
 	old, err := bounded.Source.ReadFile(filepath.Join(p.Dir, file.Name))
 	switch {
@@ -163,21 +183,27 @@ func (p *Plan) addHolderAndCommands(m *module, driverNames map[string]bool, vers
 	case !bytes.Equal(old, file.New) && len(driverNames) > 0:
 		p.Left = append(p.Left, Left{File: file.Name, Line: 1, Do: "stays as it is: see that Open registers the drivers that frameworks open databases with (datasource.Register)"})
 	}
+	return nil
+}
 
-	get := "go get " + qiaoModule + "@" + version
+// addCommands adds the commands that complete the migration of a changed module.
+func (p *Plan) addCommands(m *module, usesDubbo bool, addSDK AddSDK) {
+	modules := []string{qiaoModule}
 	const ginModule = qiaoModule + "/client/gin"
 	importsGin := func(f File) bool { return bytes.Contains(f.New, []byte(`"`+ginModule+`"`)) }
 	if slices.ContainsFunc(p.Files, importsGin) {
-		get += " " + ginModule + "@" + version
+		modules = append(modules, ginModule)
 	}
-	commands := []string{get, "go mod tidy", "go vet ./..."}
+	if usesDubbo {
+		modules = append(modules, dubboAdapter)
+	}
+	commands := append(addSDK(modules), "go mod tidy")
 	if m.vendored {
-		commands = slices.Insert(commands, 2, "go mod vendor")
+		commands = append(commands, "go mod vendor")
 	}
-	for _, command := range commands {
+	for _, command := range append(commands, "go vet ./...") {
 		p.Next = append(p.Next, Step{m.dir, command})
 	}
-	return nil
 }
 
 // Diff returns all changes as a unified diff, which can be applied with "git apply" or "patch -p1" in p.Dir.

@@ -95,7 +95,7 @@ var renamedTypes = map[string]string{"rm/tcc.TCCServiceProxy": "ServiceHandle"}
 // applies.
 var advice = []struct{ prefix, do string }{
 	{"saga", "Seata's state machines run in package saga: see docs/saga.md"},
-	{"integration/dubbo", "register the filters of package client/dubbo: see docs/dubbo.md"},
+	{"integration/dubbo", "remove it; " + callDubboSetup},
 	{"rm/tcc/fence", "see package rm/tcc/fence and docs/tcc.md"},
 	{"client", "client.Config has the settings: see docs/from-seata-go.md"},
 	{"util", "a helper of seata-go: use another library, or a copy of your own"},

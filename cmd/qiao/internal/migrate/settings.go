@@ -47,7 +47,7 @@ func (t *tree) settingsTasks(names []string) (left []Left, err error) {
 		}
 		for i, line := range strings.Split(string(text), "\n") {
 			if strings.Contains(line, "seataDubboFilter") {
-				left = append(left, Left{name, i + 1, "seataDubboFilter", "register the filters of package client/dubbo and name them here: see docs/dubbo.md"})
+				left = append(left, Left{name, i + 1, "seataDubboFilter", replaceDubboFilter})
 			}
 		}
 

@@ -35,6 +35,7 @@ type tree struct {
 type module struct {
 	dir, path string // dir is relative to the tree, and "." for its root
 	vendored  bool
+	goMod     []byte // the content of go.mod
 }
 
 // source is a Go file.
@@ -135,7 +136,7 @@ func (t *tree) addModule(dir string) error {
 	if err != nil {
 		return err
 	}
-	m := &module{dir: dir, path: modfile.ModulePath(text)}
+	m := &module{dir: dir, path: modfile.ModulePath(text), goMod: text}
 	if m.path == "" {
 		return fmt.Errorf("%s names no module", filepath.Join(t.dir, dir, "go.mod"))
 	}
