@@ -74,7 +74,10 @@ func invokeOutside(ctx context.Context, next base.Invoker, inv base.Invocation) 
 		inv.SetAttachment(keyMustRun, "true")
 	}
 	answer := next.Invoke(ctx, inv)
-	if err := answer.Error(); err != nil && !dubboerr.IsException(err) && !didNoWork(err, next, inv) {
+	err := answer.Error()
+	mayHaveRun := err != nil && !dubboerr.IsException(err) && !didNoWork(err, next, inv)
+	// The other attempts of such a strategy are no retries, and may be reading the attachments right now.
+	if mayHaveRun && !callsSeveral(next.GetURL().GetParam(constant.ClusterKey, "")) {
 		inv.SetAttachment(keyRepeated, url.PathEscape(targetOf(next, inv)))
 	}
 	return answer

@@ -2,10 +2,13 @@ package dubbo
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"net/http"
 	"sync"
 	"time"
 
+	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/common/extension"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
@@ -58,6 +61,17 @@ type closingProtocol struct {
 func (p closingProtocol) Destroy() {
 	p.closeApp()
 	p.Protocol.Destroy()
+}
+
+// HostHTTPHandler keeps Server.AttachHTTPHandler working, which looks for this method in the protocol triple.
+func (p closingProtocol) HostHTTPHandler(url *common.URL, handler http.Handler) error {
+	host, ok := p.Protocol.(interface {
+		HostHTTPHandler(*common.URL, http.Handler) error
+	})
+	if !ok {
+		return fmt.Errorf("the protocol %s cannot host an HTTP handler", url.Protocol)
+	}
+	return host.HostHTTPHandler(url, handler)
 }
 
 // closeTimeout limits closeAfterHandlers. With dubbo-go's own waits of up to 9 s, the shutdown fits into the 30 s that

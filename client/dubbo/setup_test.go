@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/exec"
 	"sync/atomic"
@@ -72,6 +73,24 @@ func TestSetupAddsTheFiltersAndKeepsTheDefaults(t *testing.T) {
 				assert.ErrorContains(t, echo.calling("x")(in), "Invalid token")
 			})
 		})
+	})
+}
+
+func TestSetupKeepsAnAttachedHTTPHandler(t *testing.T) {
+	if constant.Version == "3.3.1" {
+		t.Skip("this version of dubbo-go cannot attach a handler")
+	}
+	inOwnProcess(t, func() {
+		dubbo.Setup(closerFunc(func(context.Context) error { return nil }))
+		address := testenv.FreeAddress(t)
+		srv := transports()[1].newServer(t, address)
+		teapot := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
+		require.NoError(t, any(srv).(interface{ AttachHTTPHandler(http.Handler) error }).AttachHTTPHandler(teapot))
+		start(t, srv, address)
+		require.Eventually(t, func() bool {
+			reply, err := http.Get("http://" + address)
+			return err == nil && reply.Body.Close() == nil && reply.StatusCode == http.StatusTeapot
+		}, callTimeout, 10*time.Millisecond)
 	})
 }
 

@@ -32,6 +32,11 @@ var standIns = map[string]string{
 	constant.ClusterKeyBroadcast: constant.ClusterKeyFailover,
 }
 
+// callsSeveral reports whether the named strategy sends each call to several providers.
+func callsSeveral(strategy string) bool {
+	return strategy == constant.ClusterKeyForking || strategy == constant.ClusterKeyBroadcast
+}
+
 // strategiesMu serializes guardStrategies.
 var strategiesMu sync.Mutex
 
@@ -65,12 +70,11 @@ func (s guardedStrategy) Join(providers directory.Directory) base.Invoker {
 	if !slices.Contains(filtersOf(reference, constant.ReferenceFilterKey), ConsumerFilter) {
 		return configured
 	}
-	callsSeveral := s.name == constant.ClusterKeyForking || s.name == constant.ClusterKeyBroadcast
-	if callsSeveral && registered.Load().AllowRetries {
+	if callsSeveral(s.name) && registered.Load().AllowRetries {
 		return configured
 	}
 	guarded := &guardedInvoker{Invoker: configured, name: s.name, providers: providers, standIn: s.standIn.Join(providers), needsStandIn: mustRun}
-	if callsSeveral {
+	if callsSeveral(s.name) {
 		guarded.needsStandIn = func(ctx context.Context) bool { return xid.FromContext(ctx) != "" }
 	}
 	return guarded

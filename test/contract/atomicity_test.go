@@ -30,6 +30,9 @@ var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "try-after-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(false)},
 	{name: "late-write", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(0)},
 	{name: "late-write-elsewhere", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(1)},
+	{name: "once-after-commit", states: "guarantees.md#all-or-nothing", only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(nil)},
+	{name: "once-after-rollback", states: "guarantees.md#all-or-nothing", only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(errDeclined)},
+	{name: "once-after-dead-caller", states: "guarantees.md#all-or-nothing", only: pattern{"caller": {inGo}, "event": {kill}}, run: keyOfADeadCallerIsFreed},
 	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
 }}
 

@@ -172,19 +172,6 @@
   fails: [repeated-call*, dropped-xid]
   failure: the database has (40|70)
 
-- case: a call that a dubbo-go provider rejects over the protocol `dubbo`, which commits without its work
-  reason: dubbo-go answers with an empty success, before Qiao's filter runs.
-  where: [{callee: [Go], transport: [dubbo], event: [rejected-call]}]
-  fails: [rejected-call]
-  sometimes: [shop-books]
-  failure: the database has 100, want 70|off by \+\d+.*lamp
-
-- case: a dubbo-go call to a dead replica, which is not sent to another replica
-  reason: The filter that prevents repeated calls does not recognize that the call was never sent.
-  where: [{caller: [Go], transport: [Triple, dubbo], event: [dead-replica]}]
-  fails: [failover]
-  failure: fails only inside of a transaction
-
 # Java
 
 - case: plain queries in Java

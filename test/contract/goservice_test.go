@@ -159,6 +159,8 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 		err = i.action.Try(ctx, tccHandlers{c.Args[0].(string), c.Args[1].(string), c.Args[2].(string)})
 	case opGlobal:
 		err = i.app.RunWith(ctx, optionsOf(c), block)
+	case opOnce:
+		err = i.runOnce(ctx, c, block)
 	case opLocal, opReadOnly:
 		err = i.inLocalTransaction(ctx, &sql.TxOptions{ReadOnly: c.Op == opReadOnly})
 	case opIgnoreCancel:
@@ -183,6 +185,15 @@ func optionsOf(c command) qiao.Options {
 		o.Propagation = tm.RequiresNew
 	}
 	return o
+}
+
+func (i *interpreter) runOnce(ctx context.Context, c command, fn func(context.Context) error) error {
+	once, err := qiao.SetupOnceWith[bool](ctx, i.app, i.db, qiao.OnceConfig{Options: optionsOf(c)})
+	if err != nil {
+		return err
+	}
+	_, err = once.Run(ctx, c.Key, func(ctx context.Context) (bool, error) { return true, fn(ctx) })
+	return err
 }
 
 func (i *interpreter) inLocalTransaction(ctx context.Context, opts *sql.TxOptions) error {

@@ -48,7 +48,7 @@ const serviceName = "qiao.contract.Runner"
 
 // serve handles requests until ctx ends, and then shuts the server down gracefully.
 func (s *goService) serve(ctx context.Context) error {
-	qiaodubbo.Register(qiaodubbo.Config{})
+	qiaodubbo.Setup(s.app)
 	switch s.config.Serves {
 	case overHTTP:
 		return s.serveHTTP(ctx)
@@ -124,8 +124,7 @@ func (rateLimiter) IsAllowable(_ *common.URL, call base.Invocation) bool {
 func (s *goService) serveDubbo(kind protocol.Option) error {
 	extension.SetTpsLimiter("contract", func() filter.TpsLimiter { return rateLimiter{} })
 	address := netip.MustParseAddrPort(s.config.Address)
-	provider, err := server.NewServer(server.WithServerFilter(qiaodubbo.ProviderFilters),
-		server.WithServerProtocol(kind.(protocol.ServerOption), protocol.WithPort(int(address.Port()))))
+	provider, err := server.NewServer(server.WithServerProtocol(kind.(protocol.ServerOption), protocol.WithPort(int(address.Port()))))
 	if err != nil {
 		return err
 	}
@@ -207,7 +206,7 @@ func grpcStub(address string) (stub, error) {
 type withoutIDL struct{}
 
 func dubboStub(url string, kind dubboclient.ReferenceOption) (stub, error) {
-	consumer, err := dubboclient.NewClient(dubboclient.WithClientFilter(qiaodubbo.ConsumerFilter))
+	consumer, err := dubboclient.NewClient()
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,8 @@ type command struct {
 	Retries       int    `json:"retries,omitempty"`
 	Repeatable    bool   `json:"repeatable,omitempty"`  // only in Go
 	RequiresNew   bool   `json:"requiresNew,omitempty"` // only in Go
+	// Key is the key of opOnce.
+	Key string `json:"key,omitempty"`
 }
 
 type operation string
@@ -39,6 +41,7 @@ const (
 
 	// These operations begin a block, in which the following commands run.
 	opGlobal       operation = "global"
+	opOnce         operation = "once" // a global transaction under qiao.Once; only in Go
 	opLocal        operation = "local"
 	opReadOnly     operation = "read-only"
 	opLoseContext  operation = "lose-context"  // context.Background in Go, and another thread in Java

@@ -174,8 +174,12 @@ type transaction struct {
 func (r *run) begin() *transaction { return r.beginAt(r.initiator, longTimeout) }
 
 func (r *run) beginAt(caller *process, timeout time.Duration) *transaction {
+	return r.beginWith(caller, command{Op: opGlobal, Name: fmt.Sprint("scenario-", r.id), TimeoutMillis: timeout.Milliseconds(), Repeatable: r.repeatable})
+}
+
+func (r *run) beginWith(caller *process, begin command) *transaction {
 	request := r.newRequestTo(caller)
-	r.must(request.do(command{Op: opGlobal, Name: fmt.Sprint("scenario-", r.id), TimeoutMillis: timeout.Milliseconds(), Repeatable: r.repeatable}))
+	r.must(request.do(begin))
 	tx := &transaction{request: request, run: r, xid: request.xid}
 	r.cleanups = append(r.cleanups, func() {
 		if !tx.ended {
