@@ -1,9 +1,8 @@
-// Command dubbo is the smallest example of global transactions over dubbo-go. It inserts an order, takes the ordered
-// pieces from the stock (AT mode), and reserves bonus points (TCC mode). These steps use three databases and two Dubbo
-// services, and either all of them take effect or none does.
+// Command dubbo shows every mode of Qiao in a dubbo-go application. A Dubbo provider places each order once. It inserts
+// the order and takes its pieces from the stock (AT), reserves bonus points (TCC), and puts a message into the outbox.
+// Either all of these take effect or none does. After the commit, the message starts a saga that ships the order.
 //
-// dubbo.go sets up the filters, order.go begins the transaction, and stock.go and points.go take part in it.
-// samples/shop is a larger example.
+// Start reading at setup.go, which has all of Qiao's setup. samples/shop is a larger example.
 package main
 
 import (
@@ -21,7 +20,7 @@ import (
 	"time"
 )
 
-const usage = `An order over two Dubbo services, one under AT and one a TCC action.
+const usage = `An order over Dubbo services, with AT, a TCC action, and a message that starts a saga.
 
 Usage:
   go -C samples/dubbo run . [--rpc dubbo|triple] [--coordinator host:port]
@@ -41,7 +40,6 @@ func main() {
 		flags.PrintDefaults()
 	}
 	_ = flags.Parse(os.Args[1:]) // ExitOnError
-	quietLoggers()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := start(ctx, os.Stdout, *rpc, *coordinator); err != nil {

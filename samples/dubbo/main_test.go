@@ -3,6 +3,8 @@ package main
 import (
 	"bytes"
 	"os"
+	"os/exec"
+	"regexp"
 	"testing"
 
 	"dubbo.apache.org/dubbo-go/v3/remoting/getty"
@@ -12,10 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
+// programVariable makes the test binary run as the sample's program.
+const programVariable = "QIAO_TEST_SAMPLE_PROGRAM"
+
 func TestMain(m *testing.M) {
 	// This does the same as testenv.UsesTree, without importing the packages that testenv needs.
 	_ = os.Getenv("QIAO_TEST_TREE")
-	quietLoggers()
 	// In dubbo-go, the reply to a heartbeat and the reply to a call write the same field without a lock, and the race
 	// detector reports that. Delay the first heartbeat until all tests have ended.
 	server := getty.GetDefaultServerConfig()
@@ -23,26 +27,35 @@ func TestMain(m *testing.M) {
 	server.HeartbeatPeriod, client.HeartbeatPeriod = "14m", "14m"
 	getty.SetServerConfig(*server)
 	getty.SetClientConf(*client)
+	if os.Getenv(programVariable) != "" {
+		main()
+		return
+	}
 	os.Exit(m.Run())
 }
 
-// Each protocol can be tested only once in a process, because dubbo-go never unregisters an interface that it has
-// served.
+// checkSample runs the sample, and checks its output. Each run has its own process, because dubbo-go's instances share
+// their logger and never unregister an interface.
+func checkSample(t *testing.T, args ...string) {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
+	cmd.Env = append(os.Environ(), programVariable+"=1")
+	output, err := cmd.CombinedOutput()
+	out := string(output)
+	require.NoError(t, err, out)
+
+	receipts := regexp.MustCompile(`(?m)^order 1(?: again)?: (placed in transaction \S+, 3 left in stock)$`).FindAllStringSubmatch(out, -1)
+	require.Len(t, receipts, 2, out)
+	assert.Equal(t, receipts[0][1], receipts[1][1], "the repeated order gets the first order's receipt")
+	assert.Regexp(t, "(?s)order 2: rolled back: .*not enough in stock", out)
+	assert.Contains(t, out, "books: ordered 7, left in stock 3 of 10, points 7, reserved 0, shipped 7\nconsistent: yes\n")
+}
 
 func TestOverDubbo(t *testing.T) {
-	var out bytes.Buffer
-	require.NoError(t, run(t.Context(), &out, "dubbo", servertest.Start(t), t.TempDir()), &out)
-	assert.Contains(t, out.String(), "not enough in stock")
-	assert.Contains(t, out.String(), "consistent: yes")
+	checkSample(t, "--rpc", "dubbo", "--coordinator", servertest.Start(t))
 }
 
-// This test runs the sample as a user would: the sample builds a coordinator from this checkout and starts it.
-func TestOverTriple(t *testing.T) {
-	var out bytes.Buffer
-	require.NoError(t, start(t.Context(), &out, "triple", ""), &out)
-	assert.Contains(t, out.String(), "not enough in stock")
-	assert.Contains(t, out.String(), "consistent: yes")
-}
+// Without flags, the sample uses Triple, and builds and starts a coordinator from this checkout.
+func TestOverTriple(t *testing.T) { checkSample(t) }
 
 func TestAnUnknownProtocol(t *testing.T) {
 	require.ErrorContains(t, run(t.Context(), &bytes.Buffer{}, "soap", "127.0.0.1:1", t.TempDir()), "want dubbo or triple")

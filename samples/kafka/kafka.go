@@ -21,7 +21,7 @@ import (
 // cannot serve that purpose, because a message gets a new offset when a relay sends it again.
 const idHeader = "message-id"
 
-// sender returns a function for outbox.RelayConfig.Send that publishes messages to Kafka. It relies on two defaults of
+// sender returns a function for outbox.Setup that publishes messages to Kafka. It relies on two defaults of
 // the Kafka client: the client waits for all in-sync replicas, and it partitions by key.
 func sender(producer *kgo.Client) func(context.Context, []outbox.Message) error {
 	return func(ctx context.Context, messages []outbox.Message) error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"flag"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -66,7 +68,8 @@ func TestOnKafka(t *testing.T) {
 		return
 	}
 	kafka := startKafka(t)
-	letters, err := run(t.Context(), options{coordinator: servertest.Start(t), broker: broker, sendTwice: true})
+	coordinator := servertest.Start(t)
+	letters, err := run(t.Context(), options{coordinator: coordinator, broker: broker, sendTwice: true})
 	require.NoError(t, err)
 	both := []string{"receipt", "reminder"}
 	require.Equal(t, map[string][]string{"1": both, "2": both, "3": both, "5": both, "6": both, "7": both}, letters)
@@ -78,7 +81,10 @@ func TestOnKafka(t *testing.T) {
 	require.NoError(t, err)
 	defer foreign.Close()
 	require.NoError(t, foreign.ProduceSync(t.Context(), kgo.KeyStringRecord("9", "receipt"), kgo.KeyStringRecord("9", "reminder")).FirstErr())
-	letters, err = writeLetters(t.Context(), foreign, t.TempDir(), 2)
+	q, err := qiao.Connect(t.Context(), "letters", coordinator)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, q.Close(context.Background())) }()
+	letters, err = writeLetters(t.Context(), q, foreign, t.TempDir(), 2)
 	require.NoError(t, err)
 	require.Equal(t, map[string][]string{"9": both}, letters, "records without a message-id")
 }

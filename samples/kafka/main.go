@@ -20,7 +20,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/outbox"
 )
 
@@ -80,28 +80,22 @@ func run(ctx context.Context, opts options) (map[string][]string, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := client.Open(ctx, client.Config{Addresses: []string{opts.coordinator}, ApplicationID: "orders", Preset: 2})
+	q, err := qiao.Connect(ctx, "orders", opts.coordinator)
 	if err != nil {
 		return nil, err
 	}
-	shop, err := openOrders(ctx, c, dir, topic)
-	if err != nil {
-		return nil, errors.Join(err, c.Close(ctx))
-	}
-	defer shop.db.Close()
-	defer c.Close(ctx)
+	defer q.Close(context.WithoutCancel(ctx)) // also stops the relay, and closes the databases
 
 	send := sender(kafka)
-	relay, err := outbox.StartRelay(shop.outbox, outbox.RelayConfig{Send: func(ctx context.Context, messages []outbox.Message) error {
+	shop, err := openOrders(ctx, q, dir, topic, func(ctx context.Context, messages []outbox.Message) error {
 		if opts.sendTwice {
 			messages = slices.Repeat(messages, 2)
 		}
 		return send(ctx, messages)
-	}})
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer relay.Close()
 
 	placed := 0
 	for id := 1; id <= 8; id++ {
@@ -115,5 +109,5 @@ func run(ctx context.Context, opts options) (map[string][]string, error) {
 		placed++
 	}
 	log.Printf("%d orders are placed; waiting for their messages in the topic %s", placed, topic)
-	return writeLetters(ctx, kafka, dir, 2*placed) // each order has a receipt and a reminder
+	return writeLetters(ctx, q, kafka, dir, 2*placed) // each order has a receipt and a reminder
 }

@@ -11,11 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	_ "modernc.org/sqlite"
 
-	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/outbox"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 var errDeclined = errors.New("the payment was declined")
@@ -26,44 +23,32 @@ func sqliteDSN(dir, name string) string {
 
 // orders is the producing service. It stores orders, and puts their messages into the outbox.
 type orders struct {
-	client *client.Client
+	q      *qiao.App
 	db     *sql.DB
 	outbox *outbox.Outbox
 	topic  string
 }
 
-// openOrders creates the orders database with its undo and outbox tables, and opens it for global transactions.
-func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orders, error) {
-	dsn := sqliteDSN(dir, "orders.db")
-	plain, err := sql.Open("sqlite", dsn)
+// openOrders creates the orders database and its outbox. Until q is closed, a relay passes committed messages to send.
+func openOrders(ctx context.Context, q *qiao.App, dir, topic string, send func(context.Context, []outbox.Message) error) (*orders, error) {
+	db, err := q.OpenDB(ctx, "sqlite", sqliteDSN(dir, "orders.db"))
 	if err != nil {
 		return nil, err
 	}
-	_, err = plain.ExecContext(ctx, "CREATE TABLE orders (id INTEGER PRIMARY KEY)")
-	err = errors.Join(err,
-		datasource.CreateUndoTable(ctx, plain, schema.SQLite),
-		outbox.CreateDelayedTables(ctx, plain, "sqlite"),
-		plain.Close())
+	if _, err := db.ExecContext(ctx, "CREATE TABLE orders (id INTEGER PRIMARY KEY)"); err != nil {
+		return nil, err
+	}
+	out, err := outbox.Setup(ctx, q, db, send)
 	if err != nil {
 		return nil, err
 	}
-
-	o := &orders{client: c, topic: topic}
-	o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
-	if err != nil {
-		return nil, err
-	}
-	o.outbox, err = outbox.Open(ctx, o.db, "sqlite")
-	if err != nil {
-		return nil, errors.Join(err, o.db.Close())
-	}
-	return o, nil
+	return &orders{q: q, db: db, outbox: out, topic: topic}, nil
 }
 
 // place stores an order in a global transaction, together with two messages: a receipt, and a reminder that is due two
 // seconds later. Every fourth order is declined after its local commit, so its global transaction rolls back.
 func (o *orders) place(ctx context.Context, id int) error {
-	return o.client.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
+	return o.q.Run(ctx, "order", func(ctx context.Context) error {
 		tx, err := o.db.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -89,21 +74,24 @@ func (o *orders) place(ctx context.Context, id int) error {
 	})
 }
 
+// inboxRetention is how long the inbox remembers a message. It must exceed Kafka's retention time, 7 days by default.
+const inboxRetention = 14 * 24 * time.Hour
+
 // writeLetters is the consuming service. It stores one letter for each message, and returns the letters by order ID.
 // remaining is the number of messages to wait for.
-func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, remaining int) (map[string][]string, error) {
-	db, err := sql.Open("sqlite", sqliteDSN(dir, "letters.db"))
+func writeLetters(ctx context.Context, q *qiao.App, consumer *kgo.Client, dir string, remaining int) (map[string][]string, error) {
+	// The letters are written outside of global transactions, which Qiao refuses unless their table is declared local.
+	db, err := q.OpenDBWith(ctx, qiao.DBConfig{Driver: "sqlite", DSN: sqliteDSN(dir, "letters.db"), LocalTables: "letters"})
 	if err != nil {
 		return nil, err
 	}
-	defer db.Close()
 	_, err = db.ExecContext(ctx, "CREATE TABLE letters (id INTEGER PRIMARY KEY, order_id TEXT, kind TEXT)")
-	if err := errors.Join(err, outbox.CreateInboxTable(ctx, db, "sqlite")); err != nil {
+	if err != nil {
 		return nil, err
 	}
 
 	letters := map[string][]string{}
-	inbox, err := outbox.OpenInbox(ctx, db, "sqlite", "letters")
+	inbox, err := outbox.SetupInbox(ctx, q, db, "letters", inboxRetention)
 	if err != nil {
 		return letters, err
 	}

@@ -48,11 +48,8 @@ import (
 	_ "github.com/go-sql-driver/mysql"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/client/dubbo"
-	qiaohttp "github.com/qiao-tx/qiao/client/http"
-	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao"
+	qiaodubbo "github.com/qiao-tx/qiao/client/dubbo"
 )
 
 // serviceInterface is the service's Dubbo interface name.
@@ -68,11 +65,11 @@ func main() {
 	dsn := flag.String("dsn", "", "a database of MySQL or MariaDB with the table stock")
 	flag.Parse()
 	ctx := context.Background()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{*coordinator}, ApplicationID: *name, Preset: 2})
+	q, err := qiao.Connect(ctx, *name, *coordinator)
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: *dsn})
+	db, err := q.OpenDB(ctx, "mysql", *dsn)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -80,21 +77,23 @@ func main() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()
-	s := &Stock{db, *next}
+	s := &Stock{db: db, nextURL: *next, httpClient: &http.Client{Transport: q.Transport(nil)}}
 	if *rpc == "http" {
-		log.Fatal(http.ListenAndServe(*listen, qiaohttp.Middleware(http.HandlerFunc(s.serveHTTP), carry.Policy{})))
+		log.Fatal(http.ListenAndServe(*listen, q.Middleware(http.HandlerFunc(s.serveHTTP))))
 	}
-	log.Fatal(s.serveDubbo(*rpc, *listen, *zookeeper))
+	qiaodubbo.Setup(q)
+	if err := s.serveDubbo(*rpc, *listen, *zookeeper); err != nil {
+		log.Fatal(err)
+	}
 }
 
 // Stock implements the service. nextURL is the URL of the other service that Take calls, or empty.
 type Stock struct {
 	db      *sql.DB
 	nextURL string
+	// httpClient propagates the transaction in a request's context.
+	httpClient *http.Client
 }
-
-// httpClient is an HTTP client that propagates the transaction in a request's context.
-var httpClient = http.Client{Transport: &qiaohttp.Transport{}}
 
 // Take removes one piece of an item from the stock, and asks the next service, if any, to do the same.
 func (s *Stock) Take(ctx context.Context, item string) (string, error) {
@@ -127,7 +126,7 @@ func (s *Stock) callNext(ctx context.Context, item string) error {
 		return err
 	}
 	request.Header.Set("Content-Type", "application/json")
-	response, err := httpClient.Do(request)
+	response, err := s.httpClient.Do(request)
 	if err != nil {
 		return err
 	}
@@ -160,7 +159,6 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 		return err
 	}
 
-	dubbo.Register(dubbo.Config{})
 	protocolOption := protocol.WithDubbo()
 	if rpc == "triple" {
 		protocolOption = protocol.WithTriple()
@@ -177,7 +175,7 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 		return err
 	}
 
-	serviceOptions := []server.ServiceOption{server.WithInterface(serviceInterface), server.WithFilter(dubbo.ProviderFilters)}
+	serviceOptions := []server.ServiceOption{server.WithInterface(serviceInterface)}
 	if rpc == "triple" {
 		err = srv.Register(s, tripleServiceInfo, serviceOptions...)
 	} else {

@@ -22,7 +22,6 @@ import (
 
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
@@ -114,11 +113,16 @@ func Open(ctx context.Context, coordinator, driver string, dsn func(name string)
 // openDatabases creates the tables of the three databases, and opens the databases for use in global transactions.
 func (e *Env) openDatabases(ctx context.Context, driver string, dsn func(name string) string) error {
 	open := func(name string, statements ...string) (*sql.DB, error) {
-		cfg := datasource.Config{Driver: driver, DSN: dsn(name)}
-		if err := migrate(ctx, cfg, statements); err != nil {
+		db, err := e.App.OpenDB(ctx, driver, dsn(name))
+		if err != nil {
 			return nil, err
 		}
-		return e.App.OpenDBWith(ctx, cfg)
+		for _, statement := range statements {
+			if _, err := db.ExecContext(qiao.AllowLocal(ctx), statement); err != nil {
+				return nil, err
+			}
+		}
+		return db, nil
 	}
 
 	var err error
@@ -134,25 +138,6 @@ func (e *Env) openDatabases(ctx context.Context, driver string, dsn func(name st
 	e.Accounts, err = open("accounts", "CREATE TABLE accounts (customer VARCHAR(32) PRIMARY KEY, balance BIGINT)",
 		"INSERT INTO accounts VALUES ('ann', 1000), ('carl', 0)")
 	return err
-}
-
-// migrate runs the statements on a plain connection, and creates the undo table that AT mode needs.
-func migrate(ctx context.Context, cfg datasource.Config, statements []string) error {
-	dialect, err := datasource.DialectOf(cfg.Driver)
-	if err != nil {
-		return err
-	}
-	db, err := sql.Open(cfg.Driver, cfg.DSN)
-	if err != nil {
-		return err
-	}
-	defer db.Close()
-	for _, statement := range statements {
-		if _, err := db.ExecContext(ctx, statement); err != nil {
-			return err
-		}
-	}
-	return datasource.CreateUndoTable(ctx, db, dialect)
 }
 
 // Close disconnects from the coordinator and closes the databases.
