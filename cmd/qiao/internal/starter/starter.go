@@ -138,7 +138,7 @@ func Write(o Options) (dir string, files []string, err error) {
 func (o Options) render() (map[string][]byte, error) {
 	values := map[string]any{
 		"Name": o.Name, "Module": o.Module, "Program": executableName(o.Module), "Version": o.Version, "Replace": filepath.ToSlash(o.Replace),
-		"AT": o.Mode == "at", "TCC": o.Mode == "tcc", "GRPC": o.RPC == "grpc", "Dubbo": o.usesDubbo(), "Triple": o.RPC == "triple",
+		"TCC": o.Mode == "tcc", "GRPC": o.RPC == "grpc", "Dubbo": o.usesDubbo(), "Triple": o.RPC == "triple",
 		"RPCName":  map[string]string{"dubbo": "Dubbo", "triple": "Triple", "grpc": "gRPC", "http": "HTTP"}[o.RPC],
 		"ModeName": map[string]string{"at": "AT, which undoes by itself", "tcc": "TCC: try, confirm, cancel"}[o.Mode],
 	}
