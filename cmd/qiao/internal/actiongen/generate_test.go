@@ -40,7 +40,8 @@ func TestGeneratedCode(t *testing.T) {
 		t.Run(filepath.Base(source), func(t *testing.T) {
 			text, err := os.ReadFile(source)
 			require.NoError(t, err)
-			made, err := actiongen.Generate(source, text, actiongen.Options{})
+			opts := actiongen.Options{Setup: strings.Contains(string(text), "//go:generate qiao gen tcc --setup\n")}
+			made, err := actiongen.Generate(source, text, opts)
 			require.NoError(t, err)
 			golden(t, strings.TrimSuffix(source, ".go")+"_tcc.go", made.Code)
 		})
@@ -113,7 +114,7 @@ func TestParametersInAnotherOrder(t *testing.T) {
 			Transfer(ctx context.Context, from, to string, sum int) error
 			Confirm(ctx context.Context, payer, from string, sum int) error
 			Cancel(ctx context.Context, to, from string, sum int) error
-		}`), "")
+		}`), actiongen.Options{})
 	require.NoError(t, err)
 	assert.Contains(t, string(made.Code), "return s.Transfer(ctx, arg.From, arg.To, arg.Sum)")
 	assert.Contains(t, string(made.Code), "return s.Confirm(ctx, arg.From, arg.To, arg.Sum)", "names that do not match count for nothing")
