@@ -113,10 +113,7 @@ func TestMigratePointsAnUnpublishedSDKAtACheckout(t *testing.T) {
 		{Dir: ".", Command: "go vet ./..."},
 	}, migrationOf(t, dir).Next)
 
-	t.Chdir(dir)
-	if findQiaoCheckout() != "" {
-		t.Skip("the temporary directory or the test binary is inside of a checkout")
-	}
+	t.Chdir(dir) // outside of any checkout
 	_, notes, err := migrateIn()
 	require.NoError(t, err)
 	assert.Contains(t, notes, "\n  go mod edit -replace github.com/qiao-tx/qiao=/path/to/qiao\n")
