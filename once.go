@@ -97,7 +97,8 @@ func (o *Once[T]) Run(ctx context.Context, key string, fn func(ctx context.Conte
 			return result, fmt.Errorf("run %q once for the key %q: %w", name, key, err)
 		}
 		if state == oncetable.Free {
-			if stored, err = o.runIfFree(ctx, key, entry, fn); err != nil {
+			stored, err = o.runIfFree(ctx, key, entry, fn)
+			if err != nil {
 				return result, err
 			}
 		}
@@ -135,7 +136,8 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Ent
 		if err != nil {
 			return err
 		}
-		if stored, err = encodeResult(result); err != nil {
+		stored, err = encodeResult(result)
+		if err != nil {
 			return fmt.Errorf("run %q once: %w", opts.Name, err)
 		}
 		return entry.Store(ctx, expires, stored)

@@ -60,7 +60,10 @@ func useEveryMode(t *testing.T, cfg qiao.DBConfig) {
 		return errors.Join(err, grant.Try(ctx, 5), out.Put(ctx, db, outbox.Message{Topic: "orders", Key: "order-1", Due: time.Now()}))
 	}))
 	assert.ElementsMatch(t, []string{"confirmed", "shipped order-1"}, []string{<-events, <-events})
-	applied, err := inbox.Apply(ctx, "m1", func(*sql.Tx) error { return nil })
+	applied, err := inbox.Apply(ctx, "m1", func(tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "INSERT INTO orders VALUES (2)")
+		return err
+	})
 	require.NoError(t, err)
 	assert.True(t, applied)
 
@@ -74,6 +77,27 @@ func TestEveryModeStartsWithOneCall(t *testing.T) {
 	t.Run("XA", func(t *testing.T) {
 		useEveryMode(t, qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
 	})
+}
+
+func TestAnInboxDoesNotBlockARollback(t *testing.T) {
+	q := connect(t, qiao.Config{Addresses: []string{servertest.Start(t)}})
+	db, err := q.OpenDBWith(t.Context(), qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t), LockWait: 50 * time.Millisecond})
+	require.NoError(t, err)
+	_, err = db.Exec("CREATE TABLE stock (id INT PRIMARY KEY, n INT)")
+	require.NoError(t, err)
+	inbox, err := outbox.SetupInbox(t.Context(), q, db, "stock", time.Hour)
+	require.NoError(t, err)
+	err = q.Run(t.Context(), "order", func(ctx context.Context) error {
+		_, err := db.ExecContext(ctx, "INSERT INTO stock VALUES (1, 10)")
+		require.NoError(t, err)
+		_, err = inbox.Apply(t.Context(), "m1", func(tx *sql.Tx) error {
+			_, err := tx.Exec("UPDATE stock SET n = n + 5 WHERE id = 1")
+			return err
+		})
+		assert.ErrorIs(t, err, qiao.ErrLockConflict)
+		return errDeclined
+	})
+	assert.Equal(t, errDeclined, err)
 }
 
 func TestSetupNeedsNoCoordinatorButTheAppsOwnDatabase(t *testing.T) {

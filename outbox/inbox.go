@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Inbox lets a consumer apply each message once, however often it is delivered. It records the message's id in the
@@ -16,6 +17,8 @@ import (
 type Inbox struct {
 	database
 	consumer string
+	// acceptsWrites lets work write outside of global transactions although the database is strict. SetupInbox sets it.
+	acceptsWrites bool
 }
 
 // OpenInbox returns the inbox of the named consumer. The database must contain the table that [CreateInboxTable]
@@ -28,7 +31,7 @@ func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox
 	if consumer == "" || consumer != sanitizeText(consumer, 64) {
 		return nil, fmt.Errorf("inbox: the consumer's name %q must be text of 1 to 64 characters", consumer)
 	}
-	box := &Inbox{newDatabase(db, driver), consumer}
+	box := &Inbox{database: newDatabase(db, driver), consumer: consumer}
 	if err := box.requireTable(ctx, "qiao_inbox", "inbox-table"); err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}
@@ -45,6 +48,9 @@ func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox
 func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) error) (applied bool, err error) {
 	if id == "" {
 		return false, fmt.Errorf("inbox: a message for %s has no id: send Message.ID along, as in a header", box.consumer)
+	}
+	if box.acceptsWrites && xid.Owner(ctx) == "" {
+		ctx = xid.NewContext(sqlctx.Callback(ctx), "") // As in a saga's step, the writes respect global locks.
 	}
 	// The table's key is a hash, so that no collation can treat two different ids as equal.
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(box.consumer+"\x00"+id)))

@@ -11,7 +11,8 @@ import (
 	undo "github.com/qiao-tx/qiao/script/client/at/db"
 )
 
-// App is a *qiao.App.
+// App is the *qiao.App that qiao.Connect returns. It is an interface only so that this package need not import package
+// qiao and its SQL parser. No other type implements it.
 type App = host.App
 
 // Setup returns the outbox of db, which must come from app.OpenDB. It creates the outbox's tables if they are missing, and
@@ -55,6 +56,8 @@ func SetupWith(ctx context.Context, app App, db *sql.DB, cfg RelayConfig) (*Outb
 // SetupInbox returns the inbox of the named consumer in db, which must come from app.OpenDB. It creates the inbox's table
 // if that is missing. Until the App is closed, it deletes records that are older than keep, which must be longer than the
 // broker's retention time.
+//
+// The work of [Inbox.Apply] may write without a global transaction. Under AT, its writes respect global locks.
 func SetupInbox(ctx context.Context, app App, db *sql.DB, consumer string, keep time.Duration) (*Inbox, error) {
 	if keep <= 0 {
 		return nil, fmt.Errorf("inbox: keep is %v: pass a time that is longer than the broker keeps its messages", keep)
@@ -72,6 +75,7 @@ func SetupInbox(ctx context.Context, app App, db *sql.DB, consumer string, keep 
 	if err != nil {
 		return nil, err
 	}
+	box.acceptsWrites = true
 	err = h.Clean(ctx, "old records of the inbox", time.Hour, func(ctx context.Context) error {
 		_, err := box.Clean(ctx, keep)
 		return err

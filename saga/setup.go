@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// App is a *qiao.App.
+// App is the *qiao.App that qiao.Connect returns. It is an interface only so that this package need not import package
+// qiao and its SQL parser. No other type implements it.
 type App = host.App
 
 // SetupConfig holds the settings of [SetupWith]. All fields are optional.

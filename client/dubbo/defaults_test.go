@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -31,6 +32,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -64,7 +66,8 @@ func (fixedReply) OnResponse(_ context.Context, r result.Result, _ base.Invoker,
 	return r
 }
 
-func init() {
+// registerExtensions registers the limiters and filters of these tests.
+func registerExtensions() {
 	extension.SetTpsLimiter("by-name", func() filter.TpsLimiter {
 		return limiter(func(inv base.Invocation) bool { return inv.Arguments()[0] == "over" })
 	})
@@ -257,6 +260,24 @@ func TestAnUnsentCallGoesToAnotherReplica(t *testing.T) {
 			require.NoError(t, orders.run(func(ctx context.Context) error { return remote.call(ctx, new(int64), "Take", "hat", int32(1)) }))
 		}
 		assert.Equal(t, 10-20, stock.number("SELECT n FROM stock"))
+	})
+}
+
+func TestTheLastFailedCallIsKeptForTheRollback(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		address := p.serve(t, &Echo{}, nil)
+		echo := p.dial(t, address)
+		x := xid.New(p.name+":1", 2)
+		scope := inflight.Open(x)
+		defer scope.Close()
+		in := xid.NewContext(t.Context(), x)
+		require.Error(t, echo.calling("fail")(in))
+		name, target, _, _ := scope.FailedCall().Parse()
+		assert.Equal(t, strings.ToLower(p.iface(t))+"/where", name)
+		assert.Equal(t, address, target)
+
+		require.NoError(t, echo.calling("x")(in))
+		assert.Empty(t, scope.FailedCall(), "a retry has succeeded")
 	})
 }
 

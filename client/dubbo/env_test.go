@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 	for _, p := range transports() { // dubbo-go creates a protocol on first use, without a lock
 		extension.GetProtocol(p.name)
 	}
+	registerExtensions()
 	if constant.Version == "3.3.1" {
 		cluster.SetClusterInterceptor("attachments", func() cluster.Interceptor { return contextAttachments{} })
 	}

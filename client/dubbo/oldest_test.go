@@ -21,8 +21,9 @@ func TestWithTheOldestDubboGo(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
-	// dubbo-go 3.3.1 answers 404 for the second test's second service, although that service has no filter of Qiao's.
-	skipped := t.Name() + "|TestWhereTheProviderFilterIsNamed/tri"
+	skipped := t.Name() +
+		"|TestSetupKeepsAnAttachedHTTPHandler" + // 3.3.1 cannot attach a handler.
+		"|TestWhereTheProviderFilterIsNamed/tri" // 3.3.1 answers 404 for the second service, which has no filter of Qiao's.
 	modfile := "-modfile=" + filepath.Join(dir, "go.mod")
 	for _, args := range [][]string{
 		{"mod", "edit", modfile, "-dropreplace=dubbo.apache.org/dubbo-go/v3"},

@@ -12,6 +12,8 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/common/extension"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // App is the part of *qiao.App that Setup needs. A *client.Client has it too.
@@ -83,8 +85,10 @@ func closeAfterHandlers(app App) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	// Leave half of the time to Close, in case a handler never returns.
-	for giveUp := time.Now().Add(closeTimeout / 2); runningHandlers.Load() > 0 && time.Now().Before(giveUp); {
-		time.Sleep(10 * time.Millisecond)
+	waiting, stopWaiting := context.WithTimeout(ctx, closeTimeout/2)
+	defer stopWaiting()
+	for runningHandlers.Load() > 0 && waiting.Err() == nil {
+		_ = sleep.For(waiting, 10*time.Millisecond) // The loop's condition notices the timeout.
 	}
 	if err := app.Close(ctx); err != nil {
 		slog.Warn("Qiao did not close cleanly at dubbo-go's shutdown; the coordinator and other replicas finish its work", "error", err)

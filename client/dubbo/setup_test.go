@@ -77,9 +77,6 @@ func TestSetupAddsTheFiltersAndKeepsTheDefaults(t *testing.T) {
 }
 
 func TestSetupKeepsAnAttachedHTTPHandler(t *testing.T) {
-	if constant.Version == "3.3.1" {
-		t.Skip("this version of dubbo-go cannot attach a handler")
-	}
 	inOwnProcess(t, func() {
 		dubbo.Setup(closerFunc(func(context.Context) error { return nil }))
 		address := testenv.FreeAddress(t)

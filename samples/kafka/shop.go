@@ -80,7 +80,7 @@ const inboxRetention = 14 * 24 * time.Hour
 // writeLetters is the consuming service. It stores one letter for each message, and returns the letters by order ID.
 // remaining is the number of messages to wait for.
 func writeLetters(ctx context.Context, q *qiao.App, consumer *kgo.Client, dir string, remaining int) (map[string][]string, error) {
-	// The letters are written outside of global transactions, which Qiao refuses unless their table is declared local.
+	// No global transaction changes the letters, so their writes need not check global locks.
 	db, err := q.OpenDBWith(ctx, qiao.DBConfig{Driver: "sqlite", DSN: sqliteDSN(dir, "letters.db"), LocalTables: "letters"})
 	if err != nil {
 		return nil, err

@@ -111,15 +111,12 @@ func (d *database) runTransactions(t *testing.T) {
 	defer q.Close(ctx)
 	db, err := q.OpenDB(ctx, d.driver, d.dsn)
 	require.NoError(t, err)
-	box, err := outbox.Open(ctx, db, d.driver)
-	require.NoError(t, err)
 	var sent atomic.Int64
-	relay, err := outbox.StartRelay(box, outbox.RelayConfig{Send: func(_ context.Context, messages []outbox.Message) error {
+	box, err := outbox.Setup(ctx, q, db, func(_ context.Context, messages []outbox.Message) error {
 		sent.Add(int64(len(messages)))
 		return nil
-	}})
+	})
 	require.NoError(t, err)
-	defer relay.Close()
 
 	order := func(ctx context.Context, id int) error {
 		tx, err := db.BeginTx(ctx, nil)
@@ -144,6 +141,35 @@ func (d *database) runTransactions(t *testing.T) {
 	}
 	assert.Equal(t, callers/2, d.count("effect WHERE kind = 'order'"))
 	assert.EqualValues(t, callers/2, sent.Load())
+	d.runOnce(t, q, db)
+}
+
+// runOnce repeats orders with similar keys, before and after the keys expire.
+func (d *database) runOnce(t *testing.T, q *qiao.App, db *sql.DB) {
+	ctx := withPatience(t)
+	once, err := qiao.SetupOnce[int](ctx, q, db, "order")
+	require.NoError(t, err)
+	for round := range 2 {
+		together(t, callers, func(caller int) error {
+			key := caller % len(similarKeys)
+			return repeatIfNotSerializable(func() error {
+				got, err := once.Run(ctx, similarKeys[key], func(ctx context.Context) (int, error) {
+					tx, err := db.BeginTx(ctx, nil)
+					if err != nil {
+						return 0, err
+					}
+					defer tx.Rollback()
+					return key, errors.Join(addEffect(ctx, tx, "once", 10*round+key), tx.Commit())
+				})
+				if err == nil && got != key {
+					return fmt.Errorf("key %d got the result of key %d", key, got)
+				}
+				return err
+			})
+		})
+		assert.Equal(t, (round+1)*len(similarKeys), d.count("effect WHERE kind = 'once'"))
+		d.exec("UPDATE qiao_once SET expires = 1")
+	}
 }
 
 func TestADeadLetterIsDiscardedOnlyByItsOwnID(t *testing.T) {

@@ -16,10 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 	"github.com/qiao-tx/qiao/saga/sagalog"
+	once "github.com/qiao-tx/qiao/script/client/once/db"
+	"github.com/qiao-tx/qiao/script/ddl"
 )
 
 const (
@@ -63,7 +66,7 @@ func TestEachSetting(t *testing.T) {
 				t.Run("takeover", d.takeOverSagas)
 				t.Run("fence", d.runFencedSteps)
 				t.Run("inbox", d.applyMessages)
-				t.Run("store, undo log and outbox", d.runTransactions)
+				t.Run("store, undo log, outbox and keys", d.runTransactions)
 			})
 		}
 	})
@@ -111,8 +114,11 @@ func (s server) newDatabase(t *testing.T) *database {
 	require.NoError(t, datasource.CreateUndoTable(ctx, d.admin, dialect))
 	require.NoError(t, sagalog.CreateTables(ctx, d.admin))
 	require.NoError(t, fence.CreateTable(ctx, d.admin, s.driver))
-	require.NoError(t, outbox.CreateTables(ctx, d.admin, s.driver))
+	require.NoError(t, outbox.CreateDelayedTables(ctx, d.admin, s.driver))
 	require.NoError(t, outbox.CreateInboxTable(ctx, d.admin, s.driver))
+	script, err := once.Scripts.ReadFile(ownsql.DialectOf(s.driver).Name() + ".sql")
+	require.NoError(t, err)
+	require.NoError(t, ddl.Create(ctx, d.admin, string(script)))
 	d.exec("CREATE TABLE effect (kind VARCHAR(20), id INT, PRIMARY KEY (kind, id))")
 	return d
 }

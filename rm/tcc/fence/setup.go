@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// App is a *qiao.App.
+// App is the *qiao.App that qiao.Connect returns. It is an interface only so that this package need not import package
+// qiao and its SQL parser. No other type implements it.
 type App = host.App
 
 // Setup registers a TCC action whose functions work in db, behind the fence that [Open] returns. Call it when the process
