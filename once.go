@@ -64,7 +64,6 @@ func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceCon
 		return nil, fmt.Errorf("set up Once %q: Keep is %v; leave it out for 7 days", opts.Name, cfg.Keep)
 	}
 	cfg.Keep = cmp.Or(cfg.Keep, 7*24*time.Hour)
-	cfg.Options.Propagation = tm.Nested // A failed function must not leave its key to a caller that ignores the error.
 	table, err := oncetable.Open(ctx, host.Of(app), db)
 	if err != nil {
 		return nil, fmt.Errorf("set up Once %q: %w", cfg.Options.Name, err)
@@ -122,6 +121,10 @@ func (o *Once[T]) Run(ctx context.Context, key string, fn func(ctx context.Conte
 func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Entry, fn func(context.Context) (T, error)) (stored []byte, err error) {
 	opts := o.cfg.Options
 	opts.BusinessKey = key
+	outer := xid.Active(ctx)
+	if xid.ActiveType(ctx) == xid.TypeAT {
+		opts.Propagation = tm.Nested // A failed function must not leave its key to a caller that ignores the error.
+	}
 	ctx = inflight.WithRepeatedCall(ctx, "") // The key makes a repeated call harmless.
 	err = o.app.RunWith(ctx, opts, func(ctx context.Context) error {
 		stored = nil
@@ -129,8 +132,13 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Ent
 			return fmt.Errorf("run %q once: %w", opts.Name, err)
 		}
 		expires := time.Now().Add(o.cfg.Keep)
-		if taken, err := entry.Take(ctx, expires); err != nil || !taken {
+		switch taken, err := entry.Take(ctx, expires); {
+		case err != nil:
 			return err
+		case !taken && xid.Active(ctx) == outer:
+			return nil // The caller's transaction goes on.
+		case !taken:
+			return errKeyTaken
 		}
 		result, err := fn(ctx)
 		if err != nil {
@@ -142,8 +150,15 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Ent
 		}
 		return entry.Store(ctx, expires, stored)
 	})
+	if errors.Is(err, errKeyTaken) {
+		return nil, nil
+	}
 	return stored, err
 }
+
+// errKeyTaken rolls back the transaction of a call that has lost the race for its key. A commit would run the AfterCommit
+// hooks, and show in the history as a second order.
+var errKeyTaken = errors.New("another call has taken the key first")
 
 // requireBranches returns an error unless a rollback would undo the writes of ctx, and so free the key.
 func requireBranches(ctx context.Context) error {

@@ -19,7 +19,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // orderService is one replica of a service that places each order once.
@@ -140,6 +142,53 @@ func TestOnceFreesItsKeyEvenIfTheCallerIgnoresTheError(t *testing.T) {
 	})
 	require.Error(t, err)
 	s.place(t, "order-1")
+	assert.Equal(t, 1, countOrders(t, s.db))
+}
+
+func TestOnlyTheCallThatTakesTheKeyCommits(t *testing.T) {
+	s := ordersOnSQLite(t)
+	var commits atomic.Int32
+	var foundFree sync.WaitGroup
+	foundFree.Add(2)
+	hook := tm.Hook{
+		BeforeBegin: func(context.Context, tm.Info) {
+			foundFree.Done()
+			foundFree.Wait()
+		},
+		AfterCommit: func(context.Context, tm.Info) { commits.Add(1) },
+	}
+	once, err := qiao.SetupOnceWith[int64](t.Context(), s.App, s.db, qiao.OnceConfig{Options: qiao.Options{Name: "order", Hooks: []tm.Hook{hook}}})
+	require.NoError(t, err)
+	var calls sync.WaitGroup
+	for range 2 {
+		calls.Go(func() {
+			_, err := once.Run(t.Context(), "order-1", s.insert)
+			assert.NoError(t, err)
+		})
+	}
+	calls.Wait()
+	assert.EqualValues(t, 1, commits.Load())
+}
+
+func TestASagaStepCanRetryOnce(t *testing.T) {
+	s := ordersOnSQLite(t)
+	flow := saga.Code("order", "1", func(c *saga.Context, key string) (int64, error) {
+		return saga.StepWithRetry(c, "place", saga.RetryPolicy{}, func(ctx context.Context) (int64, error) {
+			call, _ := saga.FromContext(ctx)
+			return s.once.Run(ctx, key, func(ctx context.Context) (int64, error) {
+				id, err := s.insert(ctx)
+				if call.Attempt == 1 {
+					return id, errDeclined
+				}
+				return id, err
+			})
+		}, nil)
+	})
+	engine, err := saga.Setup(t.Context(), s.App, s.db, flow)
+	require.NoError(t, err)
+	id, err := flow.Run(t.Context(), engine, "order-1", saga.StartOptions{})
+	require.NoError(t, err)
+	assert.Equal(t, id, s.place(t, "order-1"))
 	assert.Equal(t, 1, countOrders(t, s.db))
 }
 

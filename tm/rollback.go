@@ -52,7 +52,10 @@ func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, er
 	if slow || t.expired() || callerGaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)
 	}
-	labelled := txlabel.FailedCall.With(t.manager.withCause(ctx, cause), string(t.scope.FailedCall()))
+	labelled := t.manager.withCause(ctx, cause)
+	if txlabel.Cause.From(labelled) != "" { // Config.RollbackCause may want nothing recorded.
+		labelled = txlabel.FailedCall.With(labelled, string(t.scope.FailedCall()))
+	}
 	status, conflict, err := sendRollback(labelled, t.manager.coordinator, t.xid, t.commitSent())
 	if err == nil {
 		t.confirm(rollbackConfirmed, status)

@@ -36,8 +36,12 @@ func (chainEditor) PostProcessServiceConfig(url *common.URL) {
 // each limiter with its watchedLimiter.
 func editChain(url *common.URL, key, own string) {
 	names := filtersOf(url, key)
+	app := registered.Load().app
+	if app != nil {
+		app.closeBefore(url.Protocol) // Some protocols, such as rocketmq, may be registered after Setup.
+	}
 	if !slices.Contains(names, own) {
-		if !registered.Load().everywhere {
+		if app == nil {
 			return
 		}
 		names = append(names, own)

@@ -136,7 +136,6 @@ func TestARejectedCallFailsInEveryMode(t *testing.T) {
 	limits := map[string][]server.ServiceOption{
 		"rate":        {server.WithTpsLimiter("all")},
 		"concurrency": {server.WithExecuteLimit("0")},
-		"fallback":    {server.WithTpsLimiter("all"), server.WithTpsLimitRejectedHandler("fixed")},
 		"after-qiao":  {server.WithTpsLimiter("all"), server.WithFilter(dubbo.ProviderFilter + "," + constant.DefaultServiceFilters)},
 	}
 	onEachTransport(t, func(t *testing.T, p transport) {
@@ -170,36 +169,24 @@ func TestARejectedCallOfAForeignConsumerFails(t *testing.T) {
 	})
 }
 
-// The provider of a saga's step or of a message may not use Qiao.
-func TestARejectionByAProviderWithoutQiaoFails(t *testing.T) {
-	onEachTransport(t, func(t *testing.T, p transport) {
-		echo := p.dial(t, p.serve(t, &Echo{}, nil, server.WithTpsLimiter("by-name"), server.WithFilter(constant.DefaultServiceFilters)))
-		for mode, run := range modes(t) {
-			require.NoError(t, run(echo.calling("x")), mode)
-			assert.Error(t, run(echo.calling("over")), mode)
-		}
-	})
-}
-
-// Silent is a service whose method has no result.
-type Silent struct{}
-
-func (*Silent) Where(context.Context, string) error { return nil }
-
-func TestAReplyWithoutAResultIsNoRejection(t *testing.T) {
-	p := transports()[0]
-	silent := p.dial(t, p.serve(t, &Silent{}, nil, server.WithFilter(constant.DefaultServiceFilters)))
-	for mode, run := range modes(t) {
-		assert.NoError(t, run(silent.calling("x")), mode)
-	}
-}
-
-func TestRegisterKeepsRepliesThatQiaoDoesNotRelyOn(t *testing.T) {
+func TestRegisterKeepsRepliesThatMayBeIntended(t *testing.T) {
 	p := transports()[0]
 	t.Run("outside of a transaction", func(t *testing.T) {
 		got, err := p.dial(t, p.serve(t, &Echo{}, nil, server.WithTpsLimiter("all"))).where(t.Context(), "x")
 		require.NoError(t, err)
 		assert.Empty(t, got)
+	})
+	t.Run("a fallback value", func(t *testing.T) {
+		echo := p.dial(t, p.serve(t, &Echo{}, nil, server.WithTpsLimiter("all"), server.WithTpsLimitRejectedHandler("fixed")))
+		got, err := echo.where(xid.NewContext(t.Context(), theXID), "x")
+		require.NoError(t, err)
+		assert.Equal(t, "fixed", got)
+	})
+	t.Run("an empty one that a filter may have made", func(t *testing.T) {
+		echo := p.dial(t, p.serve(t, &Echo{}, nil, server.WithTpsLimiter("by-name"), server.WithFilter(constant.DefaultServiceFilters)))
+		in := xid.NewContext(t.Context(), theXID)
+		require.NoError(t, echo.calling("x")(in))
+		assert.NoError(t, echo.calling("over")(in))
 	})
 	t.Run("from the application's own filter", func(t *testing.T) {
 		echo := p.dial(t, p.serve(t, &Echo{}, nil, server.WithFilter("cache,"+dubbo.ProviderFilters)))

@@ -27,7 +27,8 @@ func TestWithTheOldestDubboGo(t *testing.T) {
 	modfile := "-modfile=" + filepath.Join(dir, "go.mod")
 	for _, args := range [][]string{
 		{"mod", "edit", modfile, "-dropreplace=dubbo.apache.org/dubbo-go/v3"},
-		{"test", modfile, "-mod=mod", "-vet=off", "-skip=" + skipped, "."},
+		{"test", modfile, "-mod=mod", "-vet=off", "-skip=" + skipped, ".", "./internal/dubboerr"},
+		{"build", modfile, "-mod=mod", "./sagaservice"}, // Its tests need 3.3.2's exceptions, and generic calls over triple.
 	} {
 		out, err := exec.CommandContext(t.Context(), "go", args...).CombinedOutput()
 		require.NoError(t, err, "%s", out)

@@ -44,13 +44,19 @@ type Config struct {
 //
 // The registration applies to the whole process, because dubbo-go offers no other way. A later call of Register
 // replaces the Config for clients and servers that are created afterwards.
-func Register(cfg Config) { register(settings{Config: cfg}) }
+func Register(cfg Config) {
+	s := settings{Config: cfg}
+	if earlier := registered.Load(); earlier != nil {
+		s.app = earlier.app // A library's call of Register must not turn Setup off.
+	}
+	register(s)
+}
 
 // settings holds the arguments of Register or Setup.
 type settings struct {
 	Config
-	// everywhere is true for Setup, which applies to all references and services, and to all their calls.
-	everywhere bool
+	// app is nil unless Setup was called, which applies to all references and services, and to all their calls.
+	app *closer
 }
 
 // registered holds the latest settings.
@@ -58,12 +64,12 @@ var registered atomic.Pointer[settings]
 
 func register(s settings) {
 	registered.Store(&s)
-	extension.SetFilter(ConsumerFilter, func() filter.Filter { return &consumerFilter{cfg: s.Config} })
+	extension.SetFilter(ConsumerFilter, func() filter.Filter { return &consumerFilter{cfg: s.Config, replies: replyChecker{strict: s.app != nil}} })
 	extension.SetFilter(ProviderFilter, func() filter.Filter { return providerFilter{s.Policy} })
 	for _, name := range limiters {
 		extension.SetFilter(watchedPrefix+name, func() filter.Filter {
 			limiter, _ := extension.GetFilter(name)
-			return watchedLimiter{Filter: limiter, allCalls: s.everywhere}
+			return watchedLimiter{Filter: limiter, strict: s.app != nil}
 		})
 	}
 	extension.SetConfigPostProcessor("qiao", chainEditor{})

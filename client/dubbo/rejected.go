@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
+	"sync"
 	"sync/atomic"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
@@ -58,18 +60,20 @@ const watchedPrefix = "qiao-"
 // watchedLimiter wraps a limiter, and replaces its reply with an error if it has not passed the call on.
 type watchedLimiter struct {
 	filter.Filter
-	// allCalls extends the check to the empty replies of calls that have nothing to do with Qiao.
-	allCalls bool
+	// strict is true under Setup. Without it, only the empty reply to a call that must run is an error. With it, so are
+	// that call's fallback value, and the empty replies to all other calls.
+	strict bool
 }
 
 func (w watchedLimiter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	required := mustRun(ctx) || callerRequiresRun(inv)
-	if !required && !w.allCalls {
+	if !required && !w.strict {
 		return w.Filter.Invoke(ctx, next, inv)
 	}
 	watched := &watchedInvoker{Invoker: next}
 	answer := w.Filter.Invoke(ctx, watched, inv)
-	if watched.called.Load() || answer.Error() != nil || (!required && answer.Result() != nil) {
+	acceptsFallback := !required || !w.strict
+	if watched.called.Load() || answer.Error() != nil || (acceptsFallback && answer.Result() != nil) {
 		return answer
 	}
 	err := errors.New(dubboerr.Rejection(targetOf(next, inv)))
@@ -91,8 +95,11 @@ func (w *watchedInvoker) Invoke(ctx context.Context, inv base.Invocation) result
 }
 
 // replyChecker recognizes the empty success with which one provider rejects a call over the protocol dubbo. Such a reply
-// differs from that of a method without a result only in that it has no attachments.
+// differs from that of a method without a result only in that it has no attachments. An application's filter can remove
+// those too, so without Setup the reply only gets a warning.
 type replyChecker struct {
+	strict bool
+	warn   sync.Once
 	// sawAttachments is true once the provider has sent attachments. Dubbo Java up to 2.6.2 and Dubbox never do.
 	sawAttachments atomic.Bool
 }
@@ -105,8 +112,15 @@ type checkedInvoker struct {
 
 func (c checkedInvoker) Invoke(ctx context.Context, inv base.Invocation) result.Result {
 	answer := c.Invoker.Invoke(ctx, inv)
-	if err := c.replies.check(ctx, c.Invoker, inv, answer); err != nil {
+	switch err := c.replies.check(ctx, c.Invoker, inv, answer); {
+	case err == nil:
+	case c.replies.strict:
 		answer.SetError(err)
+	default:
+		c.replies.warn.Do(func() {
+			slog.WarnContext(ctx, "a Dubbo call counts as done, although it may have been rejected", "cause", err,
+				"remedy", "add Qiao's filter to the provider, or call qiaodubbo.Setup here")
+		})
 	}
 	return answer
 }

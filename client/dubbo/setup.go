@@ -37,14 +37,30 @@ func Setup(app App) { SetupWith(app, Config{}) }
 
 // SetupWith is like [Setup], with further settings.
 func SetupWith(app App, cfg Config) {
-	register(settings{Config: cfg, everywhere: true})
-	closeApp := sync.OnceFunc(func() { closeAfterHandlers(app) })
-	for _, name := range []string{constant.DubboProtocol, constant.TriProtocol} {
-		if p := importedProtocol(name); p != nil {
-			extension.SetProtocol(name, func() base.Protocol { return closingProtocol{p, closeApp} })
-		}
+	c := &closer{closeApp: sync.OnceFunc(func() { closeAfterHandlers(app) })}
+	register(settings{Config: cfg, app: c})
+	// Wrap the usual protocols now, because dubbo-go 3.3.1 does not lock its registry against a server that is starting.
+	c.closeBefore(constant.DubboProtocol)
+	c.closeBefore(constant.TriProtocol)
+	extension.AddCustomShutdownCallback(c.closeApp) // The process may use no protocol.
+}
+
+// closer closes the App of Setup.
+type closer struct {
+	closeApp func()
+	// wrapped is the set of protocols that closeBefore has wrapped.
+	wrapped sync.Map
+}
+
+// closeBefore makes the destruction of the named protocol close the App first.
+func (c *closer) closeBefore(name string) {
+	p := importedProtocol(name)
+	if p == nil {
+		return
 	}
-	extension.AddCustomShutdownCallback(closeApp) // The process may use neither protocol.
+	if _, done := c.wrapped.LoadOrStore(name, true); !done {
+		extension.SetProtocol(name, func() base.Protocol { return closingProtocol{p, c.closeApp} })
+	}
 }
 
 // importedProtocol returns the named protocol, or nil if the program has not imported it.

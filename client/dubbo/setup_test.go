@@ -76,6 +76,45 @@ func TestSetupAddsTheFiltersAndKeepsTheDefaults(t *testing.T) {
 	})
 }
 
+// Silent is a service whose method has no result.
+type Silent struct{}
+
+func (*Silent) Where(context.Context, string) error { return nil }
+
+func TestSetupFailsEveryCallWhoseHandlerHasNotRun(t *testing.T) {
+	inOwnProcess(t, func() {
+		// The provider of a saga's step or of a message may not use Qiao. These providers come before Setup, and so have no filter.
+		serve := func(name string, p transport, handler any) (dial func() remote) {
+			t.Run(name, func(sub *testing.T) {
+				address := p.serve(sub, handler, nil, noServerFilters, server.WithTpsLimiter("by-name"))
+				dial = func() remote { return p.dial(t, address, noClientFilters, client.WithInterface(p.iface(sub))) }
+			})
+			return dial
+		}
+		dialSilent := serve("silent", transports()[0], &Silent{})
+		dialDubbo := serve("dubbo", transports()[0], &Echo{})
+		dialTriple := serve("triple", transports()[1], &Echo{})
+		dubbo.Setup(closerFunc(func(context.Context) error { return nil }))
+		dubbo.Register(dubbo.Config{}) // This must not undo Setup.
+		silent, echoes := dialSilent(), []remote{dialDubbo(), dialTriple()}
+		for mode, run := range modes(t) {
+			assert.NoError(t, run(silent.calling("x")), mode)
+			for _, echo := range echoes {
+				require.NoError(t, run(echo.calling("x")), mode)
+				assert.Error(t, run(echo.calling("over")), mode)
+			}
+		}
+
+		onEachTransport(t, func(t *testing.T, p transport) {
+			echo := p.dial(t, p.serve(t, &Echo{}, nil, noServerFilters, server.WithTpsLimiter("all"), server.WithTpsLimitRejectedHandler("fixed")), noClientFilters)
+			assert.NoError(t, echo.calling("x")(t.Context()), "an ordinary call keeps its fallback value")
+			for mode, run := range modes(t) {
+				assert.ErrorContains(t, run(echo.calling("x")), rejected, mode)
+			}
+		})
+	})
+}
+
 func TestSetupKeepsAnAttachedHTTPHandler(t *testing.T) {
 	inOwnProcess(t, func() {
 		dubbo.Setup(closerFunc(func(context.Context) error { return nil }))

@@ -11,8 +11,8 @@ import (
 
 // MessageWatcher holds the callbacks of a test.
 type MessageWatcher struct {
-	// Delivering is called before a relay sends a message of one of the coordinator's transactions.
-	Delivering func()
+	// Delivering is called before a relay sends a message of transaction x.
+	Delivering func(x string)
 	// Begun is called when transaction x has begun, with the context of its begin.
 	Begun func(ctx context.Context, x string)
 }
@@ -41,7 +41,7 @@ func messageWatcherOf(x string) (MessageWatcher, bool) {
 // Delivering records that a relay is about to send a message of transaction x.
 func Delivering(x string) {
 	if w, ok := messageWatcherOf(x); ok {
-		w.Delivering()
+		w.Delivering(x)
 	}
 }
 

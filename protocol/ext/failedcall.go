@@ -17,8 +17,18 @@ type FailedCall string
 // maxTargetBytes limits the address in a FailedCall.
 const maxTargetBytes = 80
 
-// DescribeFailedCall encodes a FailedCall. It truncates a long name or target.
+// DescribeFailedCall encodes a FailedCall. It truncates a long name or target, and leaves out the parts of a target's URL
+// that may hold credentials.
 func DescribeFailedCall(name, target string, took time.Duration) FailedCall {
+	query, user := strings.IndexByte(target, '?'), strings.LastIndexByte(target, '@')
+	switch {
+	case query < 0:
+		target = target[user+1:]
+	case user < query:
+		target = target[user+1 : query]
+	default: // Either character may be a part of a secret.
+		target = ""
+	}
 	millis := strconv.FormatInt(took.Milliseconds(), 10)
 	return FailedCall(millis + " " + url.QueryEscape(ShortCallName(name)) + " " + url.QueryEscape(clip.Ellipsis(target, maxTargetBytes)))
 }

@@ -16,6 +16,16 @@ func TestAFailedCallKeepsItsParts(t *testing.T) {
 	assert.Equal(t, []any{"POST stock/取 100%", "[::1]:80", time.Millisecond}, []any{name, target, took})
 }
 
+func TestAFailedCallHasNoCredentials(t *testing.T) {
+	for target, want := range map[string]string{
+		"dns:///stock:80": "dns:///stock:80", "consul://ann:secret@host/stock?token=secret": "host/stock",
+		"consul://ann:sec?ret@host/stock": "", "consul://host/stock?token=sec@ret": "",
+	} {
+		_, got, _, _ := DescribeFailedCall("take", target, 0).Parse()
+		assert.Equal(t, want, got)
+	}
+}
+
 func TestAFailedCallIsCheckedBeforeItIsStored(t *testing.T) {
 	for _, malformed := range []FailedCall{"", "1 take", "-1 take stock", "1  stock", "1 %zz stock", "99999999999 take stock"} {
 		assert.Empty(t, malformed.Checked(), malformed)

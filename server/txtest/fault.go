@@ -164,6 +164,10 @@ type observed struct {
 	hasPreset bool
 	// hasMessages is true once a relay has begun to send a message of the run.
 	hasMessages bool
+	// returned is true once Flow.Run has returned.
+	returned bool
+	// followUpNames lists the names of the transactions that the run's messages have begun.
+	followUpNames []string
 	// held is the reply that is being delayed, or nil if none was.
 	held *heldReply
 	// overlapped is true if the flow started other work while the reply was held.

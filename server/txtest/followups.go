@@ -26,19 +26,27 @@ const followUpPatience = 5 * time.Second
 // flowKey marks the context of Flow.Run.
 type flowKey struct{}
 
-// noteDelivery records that a relay sends a message of the current run.
-func (in *injector) noteDelivery() {
-	in.update(func(o *observed) { o.hasMessages = true })
+// noteDelivery records that a relay sends a message of transaction x.
+func (in *injector) noteDelivery(x string) {
+	in.update(func(o *observed) {
+		_, ofThisRun := o.names[x]
+		o.hasMessages = o.hasMessages || ofThisRun
+	})
 }
 
-// classify decides whether transaction x, which was begun with ctx, is a follow-up. If a broker or a call has replaced the
-// context, then a transaction that begins after the run's first message counts as one.
+// classify decides whether transaction x, which was begun with ctx, is a follow-up.
+//
+// A broker or a call may have replaced the context. A transaction that begins after the run's first message then counts as
+// a follow-up if it is a saga, or if Flow.Run has returned. Any other may be the flow's next request.
 func (in *injector) classify(ctx context.Context, x string) {
 	in.update(func(o *observed) {
 		_, insideOwn := o.names[xid.Owner(ctx)]
-		isOwn := insideOwn || ctx.Value(flowKey{}) != nil || !o.hasMessages
-		if inflight.IsDelivery(ctx) || in.followUps[xid.Owner(ctx)] || !isOwn {
+		mayBeOwn := !o.hasMessages || (!o.returned && !strings.HasPrefix(o.names[x], "$Saga_"))
+		isOwn := insideOwn || ctx.Value(flowKey{}) != nil || mayBeOwn
+		isFirst := len(o.names) == 1 // The flow may consist of nothing but a message's work.
+		if in.followUps[xid.Owner(ctx)] || (!isFirst && (inflight.IsDelivery(ctx) || !isOwn)) {
 			in.followUps[x] = true
+			o.followUpNames = append(o.followUpNames, o.names[x])
 			delete(o.names, x)
 		}
 	})
@@ -72,10 +80,12 @@ func (k *check) hasUnsent(ctx context.Context) bool {
 
 // drainOutboxes waits until the relays have sent the coordinator's messages. If they do not, no later run waits for them.
 func (k *check) drainOutboxes(ctx context.Context) {
-	giveUp := time.Now().Add(followUpPatience)
+	deadline, _ := ctx.Deadline()
+	patience := min(followUpPatience, time.Until(deadline)/2) // The run needs the rest of its time.
+	giveUp := time.Now().Add(patience)
 	for k.hasUnsent(ctx) {
 		if time.Now().After(giveUp) || sleep.For(ctx, 10*time.Millisecond) != nil {
-			k.t.Logf("txtest: the outbox's messages were not sent within %v, so the runs do not wait for them", followUpPatience)
+			k.t.Logf("txtest: the outbox's messages were not sent within %v, so the runs do not wait for them", patience.Round(time.Millisecond))
 			k.ignoresMessages = true
 			return
 		}

@@ -66,7 +66,8 @@ func TestAMessageThatStartsASagaPasses(t *testing.T) {
 			o := s.atomic(flow)
 			assert.Empty(t, o.failures)
 			assert.Contains(t, o.log, "forced rollback of transaction order: ok")
-			assert.NotContains(t, o.log, "pack")
+			assert.Contains(t, o.log, "get no faults: $Saga_ship")
+			assert.NotContains(t, o.log, "step pack")
 		})
 	}
 }
@@ -81,10 +82,33 @@ func TestAMessageOutsideOfItsTransactionIsFound(t *testing.T) {
 	assert.Regexp(t, rolledBack+tea+"n is 8, want 10", o.failures)
 }
 
+// The second request has lost the flow's context, as behind HTTP, and comes after the first one's message.
+func TestALaterRequestOfTheFlowStillGetsFaults(t *testing.T) {
+	t.Parallel()
+	s := openShop(t, sqlite, datasource.AT, false)
+	sent := make(chan struct{}, 1)
+	flow := s.flow(s.announce(func(context.Context) error {
+		sent <- struct{}{}
+		return nil
+	}))
+	order := flow.Run
+	flow.Run = func(ctx context.Context) error {
+		if err := order(ctx); err != nil {
+			return err
+		}
+		<-sent
+		return s.client.TM().Run(context.Background(), tm.Options{Name: "pay"}, func(ctx context.Context) error { return exec(ctx, s.db, updateStock("n = 8")) })
+	}
+	o := s.atomic(flow)
+	assert.Contains(t, o.failures, "forced rollback of transaction pay")
+}
+
 func TestARelayWithoutABrokerDoesNotFailTheTest(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, sqlite, datasource.AT, false)
-	o := s.atomic(s.flow(s.announce(func(context.Context) error { return errors.New("no broker") })))
+	flow := s.flow(s.announce(func(context.Context) error { return errors.New("no broker") }))
+	flow.Timeout = 5 * time.Second
+	o := s.atomic(flow)
 	assert.Empty(t, o.failures)
 	assert.Contains(t, o.log, "the runs do not wait for them")
 }

@@ -139,6 +139,9 @@ func (k *check) runAllFaults() error {
 	if err := k.runClean(); err != nil {
 		return err
 	}
+	if names := k.clean.followUpNames; len(names) > 0 {
+		k.t.Logf("txtest: these transactions follow from the flow's messages, and get no faults: %s", strings.Join(names, ", "))
+	}
 	if !slices.ContainsFunc(k.clean.points, func(p point) bool { return p.kind == call }) {
 		k.t.Logf("txtest: saw no call to another service, so none is lost or repeated. It sees the unary calls that this " +
 			"process makes with the transaction's context through client/http, client/grpc, client/connect or client/dubbo")
@@ -268,6 +271,7 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	}
 	k.coordinator.injector.startRun(f)
 	r.err = k.Run(context.WithValue(ctx, flowKey{}, true))
+	k.coordinator.injector.update(func(o *observed) { o.returned = true })
 	k.coordinator.injector.releaseReply()
 	err = k.settle(ctx)
 	r.observed = k.coordinator.injector.startRun(fault{}) // This ends the run, and returns its observations.

@@ -24,9 +24,12 @@ func NotSent(err error) bool {
 		return true
 	}
 	if failed, ok := errors.AsType[*net.OpError](err); ok {
-		// Over dubbo, each call is one write. Over triple, the failed write may belong to another call on the connection.
-		_, overTriple := errors.AsType[*triple_protocol.Error](err)
-		return failed.Op == "dial" || (failed.Op == "write" && !overTriple)
+		if _, overTriple := errors.AsType[*triple_protocol.Error](err); overTriple {
+			return failed.Op == "dial" // A failed write may belong to another call on the connection.
+		}
+		// The protocol dubbo sends each call with one write, and adds no text to its error. Other protocols may have
+		// succeeded in an earlier attempt of their own.
+		return failed.Op == "write" && err.Error() == failed.Error()
 	}
 	// dubbo-go does not export the remaining errors.
 	text := err.Error()
