@@ -64,7 +64,9 @@ var registered atomic.Pointer[settings]
 
 func register(s settings) {
 	registered.Store(&s)
-	extension.SetFilter(ConsumerFilter, func() filter.Filter { return &consumerFilter{cfg: s.Config, replies: replyChecker{strict: s.app != nil}} })
+	extension.SetFilter(ConsumerFilter, func() filter.Filter {
+		return &consumerFilter{cfg: s.Config, replies: replyChecker{strict: s.app != nil}}
+	})
 	extension.SetFilter(ProviderFilter, func() filter.Filter { return providerFilter{s.Policy} })
 	for _, name := range limiters {
 		extension.SetFilter(watchedPrefix+name, func() filter.Filter {
