@@ -169,9 +169,9 @@ func (i *Invoker) createReference(name string, options []client.ReferenceOption)
 		return nil, fmt.Errorf("make the client: %w", err)
 	}
 	all := append(slices.Clone(options), client.WithClusterFailFast(), client.WithRetries(0), withConsumerFilter)
-	generic := []client.ReferenceOption{client.WithIDL(constant.NONIDL), client.WithGeneric(), client.WithSerialization(constant.Hessian2Serialization)}
+	generic := []client.ReferenceOption{client.WithGeneric(), client.WithSerialization(constant.Hessian2Serialization)}
 	s = &genericService{name: name}
-	if _, err := c.DialWithService(name, s, append(generic, all...)...); err != nil {
+	if _, err := c.NewService(s, append(generic, all...)...); err != nil {
 		return nil, fmt.Errorf("make the reference: %w", err)
 	}
 	return s, nil

@@ -10,7 +10,6 @@ import (
 
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
-	getty "github.com/apache/dubbo-getty"
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 )
 
@@ -20,7 +19,7 @@ func NotSent(err error) bool {
 	if err == nil || triple_protocol.IsWireError(err) || IsException(err) {
 		return false
 	}
-	if errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) || errors.Is(err, getty.ErrSessionClosed) {
+	if errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) {
 		return true
 	}
 	if failed, ok := errors.AsType[*net.OpError](err); ok {
@@ -31,10 +30,10 @@ func NotSent(err error) bool {
 		// succeeded in an earlier attempt of their own.
 		return failed.Op == "write" && err.Error() == failed.Error()
 	}
-	// dubbo-go does not export the remaining errors.
+	// dubbo-go does not export the remaining errors. The first is getty's, which a program with only triple does not link.
 	text := err.Error()
-	return text == "session not exist" || text == "client have been closed" || text == "provider is closing" ||
-		strings.HasPrefix(text, "Failed to connect server ") ||
+	return text == "session Already Closed" || text == "session not exist" || text == "client have been closed" ||
+		text == "provider is closing" || strings.HasPrefix(text, "Failed to connect server ") ||
 		strings.HasPrefix(text, "failed to create client connection to ") ||
 		(strings.HasPrefix(text, "Failed to invoke the method ") && strings.Contains(text, "No provider "))
 }
