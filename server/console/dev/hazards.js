@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { measure, open, pictures, show } from "./real.js";
 
-/** @type {Record<"refused" | "retry" | "damaged" | "revoked" | "running" | "early" | "late" | "saga" | "open", string>} */
+/** @type {Record<"failed" | "refused" | "retry" | "damaged" | "revoked" | "running" | "early" | "late" | "saga" | "open", string>} */
 const seen = JSON.parse(process.env.SEEN ?? "{}");
 
 const paths = {
