@@ -136,7 +136,7 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Ent
 		case err != nil:
 			return err
 		case !taken && xid.Active(ctx) == outer:
-			return nil // The caller's transaction goes on.
+			return nil // The enclosing transaction continues.
 		case !taken:
 			return errKeyTaken
 		}

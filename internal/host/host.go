@@ -147,7 +147,7 @@ func Shared[T any](h *Host, key any, create func() (T, error)) (T, error) {
 }
 
 // CreateTables runs script if one of its tables is missing, so that a user without DDL privileges can use existing
-// tables. remedy tells such a user how to create them.
+// tables. remedy is the instruction for creating the tables by hand.
 func (h *Host) CreateTables(ctx context.Context, db *sql.DB, script, remedy string) error {
 	missing, err := ddl.MissingTable(ctx, db, script)
 	if err != nil || missing == "" {

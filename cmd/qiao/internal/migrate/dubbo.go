@@ -91,7 +91,7 @@ func dubboGoVersion(goMod []byte) (version string, line int, replaced bool) {
 		}
 	}
 	for _, r := range file.Replace {
-		// A replacement of one version no longer applies once that version is raised.
+		// Skip a replace directive that names a version: it does not apply to the raised version.
 		if r.Old.Path != dubboGoModule || r.Old.Version != "" {
 			continue
 		}
