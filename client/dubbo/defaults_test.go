@@ -30,6 +30,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/inflight"
@@ -76,6 +77,7 @@ func registerExtensions() {
 		return limiter(func(base.Invocation) bool { return rejectOnce.Swap(false) })
 	})
 	extension.SetRejectedExecutionHandler("fixed", func() filter.RejectedExecutionHandler { return fixedReply{} })
+	extension.SetFilter("forward", func() filter.Filter { return &forwarding })
 	extension.SetFilter("cache", func() filter.Filter { return fixedReply{} })
 }
 
@@ -317,6 +319,42 @@ func TestAnErrorOfANestedCallIsNotRetried(t *testing.T) {
 			require.Error(t, err, name)
 			assert.EqualValues(t, 1, handler.calls.Load(), name)
 		}
+	})
+}
+
+// forwarder is a filter that behaves like a Java provider without the starter. It answers the call "x" with the error of
+// its own call "over", to which it copies the request's attachments.
+type forwarder struct {
+	fixedReply
+	next  atomic.Pointer[remote]
+	calls atomic.Int32
+}
+
+var forwarding forwarder
+
+func (f *forwarder) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	if inv.Arguments()[0] != "x" {
+		return next.Invoke(ctx, inv)
+	}
+	f.calls.Add(1)
+	attachments := map[string]any{"remote.application": "forwarder"}
+	for key, value := range inv.Attachments() {
+		if carry.IsKey(key) {
+			attachments[key] = value
+		}
+	}
+	_, err := f.next.Load().where(context.WithValue(context.Background(), constant.AttachmentKey, attachments), "over")
+	return &result.RPCResult{Err: err}
+}
+
+func TestARejectionThatAServiceWithoutQiaoPassesOnIsNotRetried(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		address := p.serve(t, &Echo{}, nil, server.WithTpsLimiter("by-name"), server.WithFilter("forward,"+dubbo.ProviderFilters))
+		foreign := p.dial(t, address, client.WithFilter(constant.DefaultReferenceFilters), client.WithRetries(0))
+		forwarding.next.Store(&foreign)
+		forwarding.calls.Store(0)
+		assert.ErrorContains(t, p.dial(t, address).calling("x")(xid.NewContext(t.Context(), theXID)), rejected)
+		assert.EqualValues(t, 1, forwarding.calls.Load())
 	})
 }
 

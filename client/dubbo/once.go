@@ -3,6 +3,7 @@ package dubbo
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
@@ -70,7 +71,7 @@ func (a *attempt) resultForRetry() result.Result {
 	return a.result
 }
 
-// didNoWork reports whether err proves that the handler of inv has not run.
+// didNoWork reports whether err proves that the handler of inv has not run. dubbo-go adds prefixes to an error's text.
 func didNoWork(err error, next base.Invoker, inv base.Invocation) bool {
-	return err != nil && (dubboerr.NotSent(err) || dubboerr.IsRejection(err, targetOf(next, inv)))
+	return err != nil && (dubboerr.NotSent(err) || strings.HasSuffix(err.Error(), rejectionOf(next, inv)))
 }

@@ -77,10 +77,6 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		return answer.Error()
 	})
 	if err != nil {
-		if dubboerr.IsRejection(err, targetOf(next, inv)) {
-			// The handler has called its own method in another replica. The consumer must not conclude that no work was done.
-			err = fmt.Errorf("%v (in a nested call)", err)
-		}
 		answer.SetError(err)
 		adaptErrorForJava(next, answer, requestKeys)
 	}

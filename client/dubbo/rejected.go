@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"log/slog"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -16,7 +18,6 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -76,11 +77,27 @@ func (w watchedLimiter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	if watched.called.Load() || answer.Error() != nil || (acceptsFallback && answer.Result() != nil) {
 		return answer
 	}
-	err := errors.New(dubboerr.Rejection(targetOf(next, inv)))
+	err := errors.New(rejectionOf(next, inv))
 	if next.GetURL().Protocol == constant.TriProtocol {
 		return &result.RPCResult{Err: triple_protocol.NewError(triple_protocol.CodeUnavailable, err)}
 	}
 	return &result.RPCResult{Err: javaException(err)}
+}
+
+// rejectionOf returns the text of the error for a call that a limiter has kept from its handler. The consumer computes the
+// same text to recognize the error, so it must not change.
+//
+// The text ends with a checksum of the call's ID and sender. A handler that passes on the rejection of its own call has
+// done work, and its error then has another checksum.
+func rejectionOf(next base.Invoker, inv base.Invocation) string {
+	var id string
+	for key := range inv.Attachments() {
+		if strings.EqualFold(key, carry.KeyCall) {
+			id, _ = inv.GetAttachment(key)
+		}
+	}
+	return fmt.Sprintf("a limit or a shutdown has rejected the call of %s before its handler ran; try again later (call %08x)",
+		targetOf(next, inv), crc32.ChecksumIEEE([]byte(id+carry.Via(inv.Attachments()))))
 }
 
 // watchedInvoker records whether it was called.

@@ -38,17 +38,6 @@ func NotSent(err error) bool {
 		(strings.HasPrefix(text, "Failed to invoke the method ") && strings.Contains(text, "No provider "))
 }
 
-// Rejection returns the text of the error for a call that a limiter has kept from its handler. target names the called
-// method, as in "shop.stock/take". Consumers recognize this text, so it must not change.
-func Rejection(target string) string {
-	return "a limit or a shutdown has rejected the call of " + target + " before its handler ran; try again later"
-}
-
-// IsRejection reports whether err is the Rejection of target. dubbo-go adds prefixes to the text on its way.
-func IsRejection(err error, target string) bool {
-	return err != nil && strings.HasSuffix(err.Error(), Rejection(target))
-}
-
 // IsException reports whether err is or wraps a Java exception, which is how the protocol dubbo transports every error
 // of a handler.
 func IsException(err error) bool {
