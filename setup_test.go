@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -168,4 +169,40 @@ func TestCloseFinishesAStepAndHandsItsSagaOver(t *testing.T) {
 	paid, err := started.Wait(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 42, paid)
+}
+
+func TestSetupContinuesAStateMachineWhoseFunctionsArePrepared(t *testing.T) {
+	coordinator, dsn := servertest.Start(t), testenv.SQLite(t)
+	start := func(ship func(context.Context) error) (*qiao.App, *saga.Engine) {
+		q := connect(t, qiao.Config{Addresses: []string{coordinator}})
+		db, err := q.OpenDB(t.Context(), "sqlite", dsn)
+		require.NoError(t, err)
+		engine, err := saga.SetupWith(t.Context(), q, db, saga.SetupConfig{Node: "orders", Prepare: func(e *saga.Engine) error {
+			_, err := e.Define(t.Context(), []byte(`{"Name": "order", "StartState": "Ship", "RecoverStrategy": "Forward", "States": {
+				"Ship": {"Type": "ServiceTask", "ServiceName": "carrier", "ServiceMethod": "ship", "Next": "Done"},
+				"Done": {"Type": "Succeed"}}}`))
+			return errors.Join(err, e.Func("carrier", "ship", ship))
+		}})
+		require.NoError(t, err)
+		return q, engine
+	}
+	inStep := make(chan struct{})
+	old, engine := start(func(ctx context.Context) error {
+		close(inStep)
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	_, err := engine.StartAsync(t.Context(), "order", nil, saga.StartOptions{})
+	require.NoError(t, err)
+	<-inStep
+	impatient, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	require.Error(t, old.Close(impatient))
+
+	var shipped atomic.Bool
+	start(func(context.Context) error {
+		shipped.Store(true)
+		return nil
+	})
+	assert.True(t, shipped.Load(), "SetupWith returns when the interrupted machines have ended")
 }

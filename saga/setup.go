@@ -29,6 +29,9 @@ type SetupConfig struct {
 	// Keep is how long an ended saga stays in the log. Afterwards it cannot be compensated, and its business key starts a
 	// new saga. The default is 30 days, and a negative value keeps all sagas. See [sagalog.SQL.Purge].
 	Keep time.Duration
+	// Prepare is called before the interrupted sagas are continued. Register the functions of state machines in it, with
+	// [Engine.Func] or [Engine.Service], because a machine cannot continue without them.
+	Prepare func(*Engine) error
 }
 
 // Setup returns a running Engine for the given sagas in code. Its log is in db, which must come from app.OpenDB, and each
@@ -58,14 +61,19 @@ func SetupWith(ctx context.Context, app App, db *sql.DB, cfg SetupConfig, flows 
 		return nil, errors.Join(err, store.Close())
 	}
 	stop := func(ctx context.Context) error { return errors.Join(engine.Close(ctx), store.Close()) }
-	if err := engine.Register(ctx, flows...); err != nil {
+	err = engine.Register(ctx, flows...)
+	if err == nil && cfg.Prepare != nil {
+		err = cfg.Prepare(engine)
+	}
+	if err != nil {
 		return nil, errors.Join(err, stop(ctx))
 	}
 	if err := h.OnClose(ctx, host.Engines, stop); err != nil {
 		return nil, fmt.Errorf("saga: %w", err)
 	}
 	if _, err := engine.Recover(ctx); err != nil { // One stuck saga must not keep the service from starting.
-		cfg.Logger.WarnContext(ctx, "saga: some interrupted sagas could not be continued", "error", err)
+		cfg.Logger.WarnContext(ctx, "saga: some interrupted sagas could not be continued", "error", err,
+			"remedy", "if their code is missing, pass it to saga.Setup, or register it in SetupConfig.Prepare")
 	}
 	if cfg.Keep < 0 {
 		return engine, nil
