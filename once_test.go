@@ -15,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/datasource/xa"
 	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -132,6 +133,19 @@ func TestOnceNeverReturnsAnUndecidedResult(t *testing.T) {
 		assert.NotEqual(t, first, s.place(t, "order-1"))
 		assert.Equal(t, 1, countOrders(t, s.db))
 	})
+}
+
+// An XA branch cannot see the rows of earlier branches, so the second call cannot get the first one's result.
+func TestOnceUnderXARefusesAKeyThatItsTransactionHasUsed(t *testing.T) {
+	s := startOrders(t, servertest.Start(t), qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
+	err := s.Run(t.Context(), "checkout", func(ctx context.Context) error {
+		_, err := s.once.Run(ctx, "order-1", s.insert)
+		require.NoError(t, err)
+		_, err = s.once.Run(ctx, "order-1", s.insert)
+		return err
+	})
+	assert.ErrorIs(t, err, xa.ErrSelfDeadlock)
+	assert.Zero(t, countOrders(t, s.db))
 }
 
 func TestOnceFreesItsKeyEvenIfTheCallerIgnoresTheError(t *testing.T) {
