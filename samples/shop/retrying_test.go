@@ -5,6 +5,7 @@ import (
 	"log"
 	"os"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/samples/shop/databases"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
@@ -27,8 +28,8 @@ func runRetryingService(args []string) {
 // retryingHTTP repeats each failed call once, although no call is idempotent.
 type retryingHTTP struct{ service.HTTP }
 
-func (r retryingHTTP) Dial(ctx context.Context, to service.Addresses) (service.Calls, func() error, error) {
-	calls, hangUp, err := r.HTTP.Dial(ctx, to)
+func (r retryingHTTP) Dial(ctx context.Context, q *qiao.App, to service.Addresses) (service.Calls, func() error, error) {
+	calls, hangUp, err := r.HTTP.Dial(ctx, q, to)
 	calls.Take, calls.Debit, calls.Award = retrying(calls.Take), retrying(calls.Debit), retrying(calls.Award)
 	return calls, hangUp, err
 }

@@ -16,6 +16,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/qiao-tx/qiao/samples/shop/databases"
 	"github.com/qiao-tx/qiao/samples/shop/play"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 	"github.com/qiao-tx/qiao/server/config"
@@ -43,7 +44,7 @@ func run(ctx context.Context, args []string) error {
 		return runCoordinator(ctx, args[1:])
 	}
 	if len(args) > 0 && args[0] == serviceCommand {
-		return service.Main(ctx, args[1:], os.Stdin, map[string]service.Transport{"http": service.HTTP{}}, openDatabase)
+		return service.Main(ctx, args[1:], os.Stdin, map[string]service.Transport{"http": service.HTTP{}}, databases.Open)
 	}
 	self, err := os.Executable()
 	if err != nil {

@@ -24,15 +24,17 @@ func TestDemo(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"-orders", "100", "-concurrency", "4"}))
 }
 
-// A program that imports datasource/at without datasource, as the demo does, must still be able to open MySQL. Only the
-// build tag qiao_no_mysql_parser leaves out the MySQL parser.
+// The demo, and even a program that imports only datasource/at, must be able to open MySQL. Only the build tag
+// qiao_no_mysql_parser leaves out the MySQL parser.
 func TestTheParserOfMySQLIsLinkedUnlessLeftOut(t *testing.T) {
 	const parser = "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
-	linked := func(tags string) []string {
-		list, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tags, ".").Output()
+	linked := func(program, tags string) []string {
+		list, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tags, program).Output()
 		require.NoError(t, err)
 		return strings.Fields(string(list))
 	}
-	require.Contains(t, linked(""), parser)
-	require.NotContains(t, linked("qiao_no_mysql_parser"), parser)
+	for _, program := range []string{".", "../../datasource/at"} {
+		require.Contains(t, linked(program, ""), parser)
+		require.NotContains(t, linked(program, "qiao_no_mysql_parser"), parser)
+	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/dubbogo/gost/log/logger"
 
-	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/samples/shop/databases"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
@@ -22,7 +21,6 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	logger.SetLoggerLevel("warn")
-	dubbo.Register(dubbo.Config{}) // makes the filters known to dubbo-go
 	err := service.Main(ctx, os.Args[1:], os.Stdin, map[string]service.Transport{
 		"dubbo": transport{overDubbo}, "triple": transport{overTriple},
 	}, databases.Open)

@@ -25,7 +25,8 @@ import (
 	_ "dubbo.apache.org/dubbo-go/v3/proxy/proxy_factory"
 	"dubbo.apache.org/dubbo-go/v3/server"
 
-	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao"
+	qiaodubbo "github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -68,7 +69,8 @@ func applicationConfig() *global.ApplicationConfig {
 }
 
 // Serve implements service.Transport.
-func (t transport) Serve(ctx context.Context, address string, own service.Calls) error {
+func (t transport) Serve(ctx context.Context, q *qiao.App, address string, own service.Calls) error {
+	qiaodubbo.Setup(q) // lets the handlers take part in the caller's transaction
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return err
@@ -84,9 +86,7 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 	}
 
 	publish := func(name string, handler any) error {
-		// The filter lets the handlers take part in the caller's transaction.
-		return s.RegisterService(handler, server.WithInterface(name), server.WithFilter(dubbo.ProviderFilters),
-			server.WithSerialization(constant.Hessian2Serialization))
+		return s.RegisterService(handler, server.WithInterface(name), server.WithSerialization(constant.Hessian2Serialization))
 	}
 	// A process runs only one service, so only that service's functions are set in own.
 	switch {
@@ -113,16 +113,15 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 }
 
 // Dial implements service.Transport.
-func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls, func() error, error) {
+func (t transport) Dial(_ context.Context, q *qiao.App, to service.Addresses) (service.Calls, func() error, error) {
+	qiaodubbo.Setup(q) // sends the transaction along with each call
 	cli, err := client.NewClient(client.SetClientApplication(applicationConfig()))
 	if err != nil {
 		return service.Calls{}, nil, err
 	}
 	dial := func(name, address string) (serviceClient, error) {
-		// The filter takes the transaction along to the services called.
 		conn, err := cli.Dial(name, append([]client.ReferenceOption{
-			client.WithURL(t.scheme + "://" + address), client.WithFilter(dubbo.ConsumerFilter),
-			client.WithSerialization(constant.Hessian2Serialization),
+			client.WithURL(t.scheme + "://" + address), client.WithSerialization(constant.Hessian2Serialization),
 		}, t.consumer...)...)
 		return serviceClient{conn}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaogrpc "github.com/qiao-tx/qiao/client/grpc"
 	"github.com/qiao-tx/qiao/samples/shop/overgrpc/shoppb"
@@ -25,7 +26,7 @@ const callTimeout = 3 * time.Second
 type Transport struct{}
 
 // Serve implements service.Transport.
-func (Transport) Serve(ctx context.Context, address string, own service.Calls) error {
+func (Transport) Serve(ctx context.Context, _ *qiao.App, address string, own service.Calls) error {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func (Transport) Serve(ctx context.Context, address string, own service.Calls) e
 }
 
 // Dial implements service.Transport.
-func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, func() error, error) {
+func (Transport) Dial(_ context.Context, _ *qiao.App, to service.Addresses) (service.Calls, func() error, error) {
 	// Qiao's dial options send the global transaction along with each call. WaitForReady makes a call wait for a
 	// service that is restarting, until the call's deadline.
 	options := append(qiaogrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()),

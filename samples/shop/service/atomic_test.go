@@ -13,8 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/samples/shop/databases"
 	"github.com/qiao-tx/qiao/samples/shop/service"
@@ -44,7 +42,7 @@ func startShop(t *testing.T, coordinator string) *testShop {
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, db.Close()) })
 		_, err = db.Exec(service.Tables()[cfg.Name])
-		require.NoError(t, errors.Join(err, datasource.CreateUndoTable(t.Context(), db, schema.SQLite)))
+		require.NoError(t, err)
 		s.databases[cfg.Name] = db
 		return startService(t, cfg)
 	}

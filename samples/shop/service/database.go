@@ -4,22 +4,20 @@ import (
 	"context"
 	"database/sql"
 
-	"github.com/qiao-tx/qiao/rm"
-	"github.com/qiao-tx/qiao/rm/tcc"
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// database holds a service's database, its transaction mode, and the resource manager with which its TCC actions
-// register.
+// database holds a service's database, the App that has opened it, and its transaction mode.
 type database struct {
+	q    *qiao.App
 	db   *sql.DB
 	mode Mode
-	rm   rm.Coordinator
 }
 
 // OpenDatabase opens a service's database in the way that the mode requires. The function Open of package databases
 // implements it for all modes.
-type OpenDatabase func(ctx context.Context, c rm.Coordinator, mode Mode, dsn string) (*sql.DB, error)
+type OpenDatabase func(ctx context.Context, q *qiao.App, mode Mode, dsn string) (*sql.DB, error)
 
 // statements is the part of *sql.DB and *sql.Tx that the services use, so that the same code runs on either.
 type statements interface {
@@ -36,11 +34,7 @@ type statements interface {
 func operationsForMode[T any](ctx context.Context, ownDB database, s step[T], action fence.Action[T]) (do, undo func(context.Context, T) error, err error) {
 	switch ownDB.mode {
 	case TCC:
-		f, err := fence.New(ownDB.db, "")
-		if err != nil {
-			return nil, nil, err
-		}
-		handle, err := tcc.Register(ctx, ownDB.rm, fence.Guard(f, action))
+		handle, err := fence.Setup(ctx, ownDB.q, ownDB.db, action)
 		if err != nil {
 			return nil, nil, err
 		}

@@ -11,8 +11,7 @@ import (
 	"net/http"
 	"time"
 
-	qiaohttp "github.com/qiao-tx/qiao/client/http"
-	"github.com/qiao-tx/qiao/tm"
+	"github.com/qiao-tx/qiao"
 )
 
 // The HTTP statuses with which a service reports an error. Success is 200.
@@ -33,7 +32,7 @@ const (
 type HTTP struct{}
 
 // Serve implements Transport.
-func (HTTP) Serve(ctx context.Context, address string, own Calls) error {
+func (HTTP) Serve(ctx context.Context, q *qiao.App, address string, own Calls) error {
 	mux := http.NewServeMux()
 	publish(mux, "/take", own.Take)
 	publish(mux, "/putBack", own.PutBack)
@@ -42,15 +41,15 @@ func (HTTP) Serve(ctx context.Context, address string, own Calls) error {
 	publish(mux, "/award", own.Award)
 	publish(mux, "/revoke", own.Revoke)
 	// The Middleware lets the handlers take part in the caller's transaction.
-	return serve(ctx, address, qiaohttp.Middleware(mux, qiaohttp.Config{}))
+	return serve(ctx, address, q.Middleware(mux))
 }
 
 // Dial implements Transport.
-func (HTTP) Dial(_ context.Context, to Addresses) (Calls, func() error, error) {
+func (HTTP) Dial(_ context.Context, q *qiao.App, to Addresses) (Calls, func() error, error) {
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.MaxIdleConnsPerHost = 256 // for many orders at once
 	// The Transport sends the global transaction along with each call.
-	httpClient := &http.Client{Transport: &qiaohttp.Transport{Base: base}}
+	httpClient := &http.Client{Transport: q.Transport(base)}
 	closeConns := func() error { base.CloseIdleConnections(); return nil }
 	return Calls{
 		Take:    newRemoteCall[Taking](httpClient, "http://"+to.Stock+"/take"),
@@ -96,7 +95,7 @@ func publish[T any](mux *http.ServeMux, path string, do func(context.Context, T)
 func writeError(w http.ResponseWriter, err error) {
 	text := err.Error()
 	status := StatusFailed
-	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, tm.ErrHeuristic) {
+	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, qiao.ErrHeuristic) {
 		// A refusal promises that the order is undone. The condition excludes ErrHeuristic, which means that a part of
 		// the order remains.
 		text = refusal.Error()

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -17,7 +18,7 @@ const orderTimeout = 10 * time.Second
 
 // orderService places orders in the modes AT, XA and TCC. Sagas use orderSaga instead.
 type orderService struct {
-	tm *tm.Manager
+	q *qiao.App
 	// write stores the order in this service's own database.
 	write func(context.Context, Order) error
 	// calls holds the clients of the stock, account and points services.
@@ -27,13 +28,13 @@ type orderService struct {
 // place runs an order as one global transaction. It changes four databases, although this service has direct access
 // only to its own. An error in any step rolls back the earlier steps.
 func (s *orderService) place(ctx context.Context, o Order) error {
-	options := tm.Options{
+	options := qiao.Options{
 		Name: "place-order", BusinessKey: strconv.FormatInt(o.Number, 10), Timeout: orderTimeout,
 		// Qiao checks at the commit that no call has done its work twice. If a proxy has repeated a call, the
 		// transaction rolls back with ErrMismatch, and the order is retried.
-		Retries: 3, RetryFor: []tm.ErrorRule{tm.Is(tm.ErrMismatch)},
+		Retries: 3, RetryFor: []tm.ErrorRule{tm.Is(qiao.ErrMismatch)},
 	}
-	return s.tm.Run(ctx, options, func(ctx context.Context) error {
+	return s.q.RunWith(ctx, options, func(ctx context.Context) error {
 		if err := s.write(ctx, o); err != nil {
 			return err
 		}
@@ -52,7 +53,7 @@ func (s *orderService) place(ctx context.Context, o Order) error {
 // as decided (ErrHeuristic), or if a commit request may have reached a coordinator
 // that then became unavailable.
 func outcomeUnknown(err error) bool {
-	if errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errSagaUnfinished) {
+	if errors.Is(err, qiao.ErrOutcomeUnknown) || errors.Is(err, qiao.ErrHeuristic) || errors.Is(err, errSagaUnfinished) {
 		return true
 	}
 	var unavailable *tm.Unavailable

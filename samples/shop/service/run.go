@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/client"
 )
 
@@ -45,71 +46,66 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 	if _, ok := Tables()[cfg.Name]; !ok {
 		return fmt.Errorf("%w: there is no service %q: want one of %v", ErrUsage, cfg.Name, Names)
 	}
-	settings := client.Config{
-		Addresses:     strings.Split(cfg.Coordinator, ","),
-		ApplicationID: "shop-" + cfg.Name,
-		Preset:        2,
-	}
+	settings := qiao.Config{ApplicationID: "shop-" + cfg.Name, Addresses: strings.Split(cfg.Coordinator, ",")}
 	if cfg.Unchecked {
 		settings.Without = client.CheckedCommits
 	}
-	c, err := client.Open(ctx, settings)
+	q, err := qiao.ConnectWith(ctx, settings)
 	if err != nil {
 		return err
 	}
-	defer closing(c.Close)
+	defer closing(q.Close) // closes the database too
 
-	db, err := cfg.Open(ctx, c.RM(), cfg.Mode, cfg.DSN)
+	db, err := cfg.Open(ctx, q, cfg.Mode, cfg.DSN)
 	if err != nil {
 		return err
 	}
-	defer db.Close()
-	ownDB := database{db: db, mode: cfg.Mode, rm: c.RM()}
+	ownDB := database{q: q, db: db, mode: cfg.Mode}
 
 	switch cfg.Name {
 	case "order":
-		return runOrder(ctx, cfg, c, ownDB, transport)
+		return runOrder(ctx, cfg, ownDB, transport)
 	case "stock":
 		take, putBack, err := operationsForMode(ctx, ownDB, stockStep(), stockAction())
 		if err != nil {
 			return err
 		}
-		return transport.Serve(ctx, cfg.Listen, Calls{Take: take, PutBack: putBack})
+		return transport.Serve(ctx, q, cfg.Listen, Calls{Take: take, PutBack: putBack})
 	case "account":
 		debit, refund, err := operationsForMode(ctx, ownDB, accountStep(), accountAction())
 		if err != nil {
 			return err
 		}
-		return transport.Serve(ctx, cfg.Listen, Calls{Debit: debit, Refund: refund})
+		return transport.Serve(ctx, q, cfg.Listen, Calls{Debit: debit, Refund: refund})
 	default:
 		award, revoke, err := operationsForMode(ctx, ownDB, pointsStep(), pointsAction())
 		if err != nil {
 			return err
 		}
-		return transport.Serve(ctx, cfg.Listen, Calls{Award: award, Revoke: revoke})
+		return transport.Serve(ctx, q, cfg.Listen, Calls{Award: award, Revoke: revoke})
 	}
 }
 
 // runOrder runs the order service, which begins the global transactions.
-func runOrder(ctx context.Context, cfg Config, c *client.Client, ownDB database, transport Transport) error {
-	calls, closeConns, err := transport.Dial(ctx, cfg.Peers)
+func runOrder(ctx context.Context, cfg Config, ownDB database, transport Transport) error {
+	calls, closeConns, err := transport.Dial(ctx, ownDB.q, cfg.Peers)
 	if err != nil {
 		return err
 	}
 	defer closeConns()
+	defer closing(ownDB.q.Close) // Running sagas still need the connections.
 	write, drop, err := operationsForMode(ctx, ownDB, orderStep(), orderAction())
 	if err != nil {
 		return err
 	}
 	if cfg.Mode == Saga {
-		s, err := openSaga(ctx, c, ownDB, write, drop, calls)
+		s, err := setupSaga(ctx, ownDB, write, drop, calls)
 		if err != nil {
 			return err
 		}
-		defer s.close()
 		return serveCustomers(ctx, cfg.Listen, s.place)
 	}
-	s := &orderService{tm: c.TM(), write: write, calls: calls}
+	s := &orderService{q: ownDB.q, write: write, calls: calls}
 	return serveCustomers(ctx, cfg.Listen, s.place)
 }
 

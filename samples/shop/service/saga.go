@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -34,55 +33,32 @@ const (
 var errSagaUnfinished = errors.New("the order's saga has not ended yet")
 
 // orderSaga places orders in saga mode. The other modes use orderService.
-type orderSaga struct {
-	engine *saga.Engine
-	store  *sagalog.SQL
-}
+type orderSaga struct{ engine *saga.Engine }
 
-// openSaga starts the saga engine, with its log in the order service's database. It resumes the sagas that were
+// setupSaga starts the saga engine, with its log in the order service's database. It resumes the sagas that were
 // unfinished when this service last stopped.
-func openSaga(ctx context.Context, c *client.Client, ownDB database, write, drop func(context.Context, Order) error, calls Calls) (*orderSaga, error) {
-	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: ownDB.db, Node: "order"})
-	if err != nil {
-		return nil, err
-	}
-	engine, err := saga.Open(ctx, saga.Config{
-		Store: store, Coordinator: c.Saga(), Timeout: sagaTimeout,
-		ReportSuccess: true, // so that the coordinator's console and package play see each step end
-		ErrorNames:    map[string]error{noStockClass: ErrNoStock, noMoneyClass: ErrNoMoney},
+func setupSaga(ctx context.Context, ownDB database, write, drop func(context.Context, Order) error, calls Calls) (*orderSaga, error) {
+	engine, err := saga.SetupWith(ctx, ownDB.q, ownDB.db, saga.SetupConfig{
+		Node: "order", // With a fixed name, a restarted service continues its sagas at once.
+		Config: saga.Config{
+			Timeout:       sagaTimeout,
+			ReportSuccess: true, // so that the coordinator's console and package play see each step end
+			ErrorNames:    map[string]error{noStockClass: ErrNoStock, noMoneyClass: ErrNoMoney},
+		},
+		Prepare: func(e *saga.Engine) error {
+			_, err := e.Define(ctx, SagaMachine)
+			return errors.Join(err,
+				e.Func("order", "write", write), e.Func("order", "drop", drop),
+				e.Func("stock", "take", calls.Take), e.Func("stock", "putBack", calls.PutBack),
+				e.Func("account", "debit", calls.Debit), e.Func("account", "refund", calls.Refund),
+				e.Func("points", "award", calls.Award), e.Func("points", "revoke", calls.Revoke),
+			)
+		},
 	})
 	if err != nil {
-		return nil, errors.Join(err, store.Close())
-	}
-	s := &orderSaga{engine, store}
-	if err := s.start(ctx, write, drop, calls); err != nil {
-		s.close()
 		return nil, err
 	}
-	return s, nil
-}
-
-// start registers the functions that the state machine calls, defines the machine, and resumes unfinished sagas.
-func (s *orderSaga) start(ctx context.Context, write, drop func(context.Context, Order) error, calls Calls) error {
-	err := errors.Join(
-		s.engine.Func("order", "write", write), s.engine.Func("order", "drop", drop),
-		s.engine.Func("stock", "take", calls.Take), s.engine.Func("stock", "putBack", calls.PutBack),
-		s.engine.Func("account", "debit", calls.Debit), s.engine.Func("account", "refund", calls.Refund),
-		s.engine.Func("points", "award", calls.Award), s.engine.Func("points", "revoke", calls.Revoke),
-	)
-	if err != nil {
-		return err
-	}
-	if _, err := s.engine.Define(ctx, SagaMachine); err != nil {
-		return err
-	}
-	_, err = s.engine.Recover(ctx)
-	return err
-}
-
-func (s *orderSaga) close() {
-	closing(s.engine.Close)
-	_ = s.store.Close() // the error can be ignored, as the next process recovers from the log
+	return &orderSaga{engine}, nil
 }
 
 // place runs the saga of an order. The order number is the saga's business key, so a second order with the same number

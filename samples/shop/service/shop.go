@@ -3,6 +3,8 @@ package service
 import (
 	"context"
 	"errors"
+
+	"github.com/qiao-tx/qiao"
 )
 
 // Order is a customer's request to buy a quantity of one item.
@@ -91,9 +93,9 @@ type Calls struct {
 type Transport interface {
 	// Serve handles calls on address, a host:port, until ctx ends. The functions in own that this service does not
 	// publish are nil.
-	Serve(ctx context.Context, address string, own Calls) error
+	Serve(ctx context.Context, q *qiao.App, address string, own Calls) error
 	// Dial returns functions that call the services at the given addresses, and a function that closes the connections.
-	Dial(ctx context.Context, to Addresses) (Calls, func() error, error)
+	Dial(ctx context.Context, q *qiao.App, to Addresses) (Calls, func() error, error)
 }
 
 // Addresses holds the host:port of each service that the order service calls.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -22,11 +23,11 @@ type slowTransport struct {
 }
 
 // Serve implements Transport.
-func (s *slowTransport) Serve(ctx context.Context, address string, own Calls) error {
+func (s *slowTransport) Serve(ctx context.Context, q *qiao.App, address string, own Calls) error {
 	own.Take = withDelay(s, own.Take)
 	own.Debit = withDelay(s, own.Debit)
 	own.Award = withDelay(s, own.Award)
-	return s.Transport.Serve(ctx, address, own)
+	return s.Transport.Serve(ctx, q, address, own)
 }
 
 // withDelay wraps the handler do, so that s may delay its reply. It returns nil if do is nil.
