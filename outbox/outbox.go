@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
@@ -117,7 +118,8 @@ const maxInsertRows = 50
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
 	created := time.Now().UnixMilli()
 	tx = unwrapBun(tx)
-	var immediate, delayed []any // the arguments of the INSERT statements for the two tables
+	callfault.Put(wrap.XID(ctx), testedOutbox{o}) // This matters only in tests.
+	var immediate, delayed []any                  // the arguments of the INSERT statements for the two tables
 	for _, m := range messages {
 		headers, err := m.validate()
 		if err != nil {

@@ -112,9 +112,9 @@ func StartRelay(o *Outbox, cfg RelayConfig) (*Relay, error) {
 	}
 	ctx, abort := context.WithCancel(withoutGlobalTx(context.Background()))
 	r.abort = abort
-	forget := callfault.AddRelay(o.countUnsent) // This matters only in tests.
+	callfault.Relays.Add(1) // This matters only in tests.
 	go func() {
-		defer forget()
+		defer callfault.Relays.Add(-1)
 		r.run(ctx)
 	}()
 	return r, nil

@@ -40,8 +40,10 @@ func (o *Outbox) maxRowID(ctx context.Context) (int64, error) {
 	return id.Int64, nil
 }
 
-// countUnsent implements callfault.Unsent.
-func (o *Outbox) countUnsent(ctx context.Context, address string) (n int, err error) {
+// testedOutbox implements callfault.Outbox.
+type testedOutbox struct{ *Outbox }
+
+func (o testedOutbox) Unsent(ctx context.Context, address string) (n int, err error) {
 	err = o.pool.ScanRow(withoutGlobalTx(ctx), "SELECT COUNT(*) FROM qiao_outbox WHERE set_aside = 0 AND xid LIKE ?", []any{address + ":%"}, &n)
 	return n, err
 }

@@ -3,6 +3,7 @@ package callfault
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -11,6 +12,8 @@ import (
 
 // MessageWatcher holds the callbacks of a test.
 type MessageWatcher struct {
+	// Put is called when a transaction puts a message into box.
+	Put func(box Outbox)
 	// Delivering is called before a relay sends a message of transaction x.
 	Delivering func(x string)
 	// Begun is called when transaction x has begun, with the context of its begin.
@@ -52,24 +55,18 @@ func Begun(ctx context.Context, x string) {
 	}
 }
 
-// Unsent counts the messages that a relay has yet to send for the transactions of the coordinator at address.
-type Unsent func(ctx context.Context, address string) (int, error)
-
-var relays sync.Map // a set of *Unsent
-
-// AddRelay makes a running relay known to HasUnsent, until remove is called.
-func AddRelay(count Unsent) (remove func()) {
-	relays.Store(&count, nil)
-	return func() { relays.Delete(&count) }
+// Outbox is an outbox that a test can wait for. Its values are comparable.
+type Outbox interface {
+	// Unsent counts the messages that have yet to be sent for the transactions of the coordinator at address.
+	Unsent(ctx context.Context, address string) (int, error)
 }
 
-// HasUnsent reports whether a relay of this process has yet to send a message for the coordinator at address. It ignores
-// a relay that cannot count, because that relay may belong to another test.
-func HasUnsent(ctx context.Context, address string) bool {
-	for count := range relays.Range {
-		if n, err := (*count.(*Unsent))(ctx, address); err == nil && n > 0 {
-			return true
-		}
+// Put records that transaction x puts a message into box.
+func Put(x string, box Outbox) {
+	if w, ok := messageWatcherOf(x); ok {
+		w.Put(box)
 	}
-	return false
 }
+
+// Relays counts the running relays of the process. Without a relay, a test does not wait for messages.
+var Relays atomic.Int32

@@ -27,8 +27,11 @@ type Coordinator struct {
 	exclusive sync.Mutex // held by Atomic
 	injector  injector
 	store     watchedStore
+	inquirer  coordinator.Inquirer
 	// abandoned holds the XIDs of the follow-ups that waitForPhaseTwo has given up on. It is guarded by exclusive.
 	abandoned map[string]bool
+	// outboxes is the set of each callfault.Outbox into which the coordinator's transactions have put messages.
+	outboxes sync.Map
 }
 
 // Start runs a coordinator on a free loopback port until the test ends. Clients must be closed before the coordinator
@@ -42,6 +45,7 @@ func Start(t testing.TB) *Coordinator {
 		Configure: func(cfg *coordinator.Config) {
 			c.store = watchedStore{cfg.Store, make(chan struct{}, 1)}
 			cfg.Store = c.store
+			c.inquirer = cfg.Dispatcher.(coordinator.Inquirer)
 			cfg.Dispatcher = faultyDispatcher{cfg.Dispatcher, &c.injector}
 			cfg.Hazards.Observe(c.injector.noteHazard)
 			cfg.PollEvery = 10 * time.Millisecond
@@ -61,7 +65,9 @@ func Start(t testing.TB) *Coordinator {
 	remove := callfault.Install(c.Address, c.injector.faultForCall)
 	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	removeWatch := callfault.WatchReceipts(c.Address, c.injector.noteNoReceipt)
-	t.Cleanup(callfault.WatchMessages(c.Address, callfault.MessageWatcher{Delivering: c.injector.noteDelivery, Begun: c.injector.classify}))
+	t.Cleanup(callfault.WatchMessages(c.Address, callfault.MessageWatcher{
+		Put: func(box callfault.Outbox) { c.outboxes.Store(box, nil) }, Delivering: c.injector.noteDelivery, Begun: c.injector.classify,
+	}))
 	t.Cleanup(callfault.WatchLoads(c.Address, c.injector.noteLostLoad))
 	t.Cleanup(func() {
 		remove()
@@ -74,8 +80,8 @@ func Start(t testing.TB) *Coordinator {
 	return c
 }
 
-// waitForPhaseTwo waits until all transactions have finished their phase two. It gives up on a follow-up that makes no
-// progress.
+// waitForPhaseTwo waits until all transactions have finished their phase two. It gives up on a follow-up that only
+// waits for a signal or a distant timer.
 func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 	for {
 		var open storage.State
@@ -104,7 +110,7 @@ func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 		case <-c.store.changed:
 		case <-ctx.Done():
 		case <-time.After(followUpPatience):
-			c.abandoned[open.XID] = c.injector.isFollowUp(open.XID)
+			c.abandoned[open.XID] = c.injector.isFollowUp(open.XID) && c.outlastsRun(ctx, &open)
 		}
 	}
 }

@@ -12,15 +12,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
 )
 
 // This file handles the work that follows from a flow's messages. Suppose that an order puts a message, which starts a
 // shipping saga. That saga is a follow-up: it is atomic by itself, but the order has committed whether or not it succeeds.
 // So a run waits for its messages and follow-ups, and injects no fault into them.
 
-// followUpPatience is how long a run waits for messages and follow-ups that make no progress. A relay may have no broker in
-// the test, and a saga may wait for a signal that never comes.
+// followUpPatience is how long a run waits for messages that are not sent, and for a follow-up's signal. A relay may have no
+// broker in the test, and the signal may never come.
 const followUpPatience = 5 * time.Second
 
 // flowKey marks the context of Flow.Run.
@@ -74,8 +78,35 @@ func (k *check) settle(ctx context.Context) error {
 	}
 }
 
+// outlastsRun reports whether s is a saga that cannot be expected to continue before the deadline of ctx.
+func (c *Coordinator) outlastsRun(ctx context.Context, s *storage.State) bool {
+	if !txn.IsSaga(s) || s.Finished() {
+		return false
+	}
+	resource, client, _ := txn.Receiver(s, txn.Blocking(s))
+	// awaits is empty while a step is running. Otherwise it is like "the signal paid, the time 2027-01-03T10:00:00Z".
+	awaits := c.inquirer.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: protocol.TypeSaga}, client).Awaits
+	deadline, _ := ctx.Deadline()
+	for wait := range strings.SplitSeq(awaits, ", ") {
+		if due, err := time.Parse("the time "+time.RFC3339, wait); err == nil && due.Before(deadline) {
+			return false
+		}
+	}
+	return awaits != ""
+}
+
+// hasUnsent reports whether a relay has yet to send a message of the coordinator's transactions. It ignores an outbox that
+// cannot count its messages, because an earlier test may have closed its database.
 func (k *check) hasUnsent(ctx context.Context) bool {
-	return !k.ignoresMessages && callfault.HasUnsent(ctx, k.coordinator.Address)
+	if k.ignoresMessages || callfault.Relays.Load() == 0 {
+		return false
+	}
+	for box := range k.coordinator.outboxes.Range {
+		if n, err := box.(callfault.Outbox).Unsent(ctx, k.coordinator.Address); err == nil && n > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // drainOutboxes waits until the relays have sent the coordinator's messages. If they do not, no later run waits for them.

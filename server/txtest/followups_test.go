@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/saga"
@@ -132,4 +134,74 @@ func TestAFlowThatRunsOncePassesWithOneKey(t *testing.T) {
 			return err
 		},
 	})
+}
+
+// A parallel test may hold the only connection of its own database.
+func TestTheOutboxOfAnotherTestIsNotQueried(t *testing.T) {
+	t.Parallel()
+	other := openShop(t, sqlite, datasource.AT, false)
+	other.announce(func(context.Context) error { return nil })
+	other.db.SetMaxOpenConns(1)
+	conn, err := other.db.Conn(t.Context())
+	require.NoError(t, err)
+	defer conn.Close()
+	s := openShop(t, sqlite, datasource.AT, false)
+	assert.Empty(t, s.atomic(s.flow(s.announce(func(context.Context) error { return nil }))).failures)
+}
+
+// Each saga pauses in the first run, for longer than txtest waits for a signal.
+func TestAFollowUpIsAwaitedUnlessItCannotEndInTime(t *testing.T) {
+	t.Parallel()
+	const pause = 7 * time.Second
+	slowStep := func(c *saga.Context) error {
+		_, err := saga.Step(c, "slow", func(ctx context.Context) (int, error) { return 0, sleep.For(ctx, pause) }, nil)
+		return err
+	}
+	timer := func(d time.Duration) func(*saga.Context) error {
+		return func(c *saga.Context) error {
+			c.Sleep(d)
+			return nil
+		}
+	}
+	signal := func(c *saga.Context) error {
+		_, err := saga.Await[int](c, "paid", 0)
+		return err
+	}
+	for name, c := range map[string]struct {
+		pause func(*saga.Context) error
+		ends  bool
+	}{
+		"a slow step":     {slowStep, true},
+		"a near timer":    {timer(pause), true},
+		"a distant timer": {timer(20 * time.Minute), false},
+		"a signal":        {signal, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := openShop(t, sqlite, datasource.AT, false)
+			e := s.sagas()
+			var started, ended atomic.Bool
+			ship := saga.Code("ship", "1", func(sc *saga.Context, isFirst bool) (int, error) {
+				if !isFirst {
+					return 0, nil
+				}
+				err := c.pause(sc)
+				ended.Store(err == nil)
+				return 0, err
+			})
+			require.NoError(t, e.Register(t.Context(), ship))
+			flow := s.flow(s.announce(func(ctx context.Context) error {
+				_, err := ship.Start(ctx, e, !started.Swap(true), saga.StartOptions{})
+				return err
+			}))
+			order := flow.Run
+			flow.Run = func(ctx context.Context) error {
+				if started.Load() {
+					assert.Equal(t, c.ends, ended.Load())
+				}
+				return order(ctx)
+			}
+			assert.Empty(t, s.atomic(flow).failures)
+		})
+	}
 }
