@@ -7,6 +7,7 @@ import (
 	"go/ast"
 	"go/format"
 	"go/token"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
@@ -57,7 +58,7 @@ func Generate(name string, text []byte, opts Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &writer{source: s, usedPackages: map[string]bool{"context": true}}
+	w := &writer{source: s, usedPackages: map[string]bool{"context": true}, ownImports: maps.Clone(generatorImports)}
 	for i := range s.interfaces {
 		w.writeInterface(&s.interfaces[i])
 		if opts.Setup {
@@ -87,6 +88,8 @@ type writer struct {
 	actions []Action
 	// usedPackages holds the names of the packages that the generated code refers to, and so must import.
 	usedPackages map[string]bool
+	// ownImports is generatorImports, plus package qiao if a Setup function is written.
+	ownImports map[string]string
 }
 
 // printf appends formatted text to the body.
@@ -135,6 +138,7 @@ func (i *annotatedInterface) fenced() bool {
 // writeSetup writes the function that registers an interface's actions with an App.
 func (w *writer) writeSetup(i *annotatedInterface) {
 	w.usedPackages["qiao"] = true
+	w.ownImports["qiao"] = "github.com/qiao-tx/qiao"
 	name := exported(i.name)
 	w.printf("\n// Setup%s registers the actions of s with q. Call it once, when the process\n", name)
 	w.printf("// starts, even if the process never calls them.\n")

@@ -120,3 +120,19 @@ func TestParametersInAnotherOrder(t *testing.T) {
 	assert.Contains(t, string(made.Code), "return s.Confirm(ctx, arg.From, arg.To, arg.Sum)", "names that do not match count for nothing")
 	assert.Contains(t, string(made.Code), "return s.Cancel(ctx, arg.To, arg.From, arg.Sum)")
 }
+
+func TestTheImportNameQiaoIsReservedOnlyForSetup(t *testing.T) {
+	source := []byte(`package p
+		import ("context"; qiao "example.com/shop/model")
+		type Stock interface {
+			//qiao:tcc name=stock confirm=Take cancel=Release
+			Reserve(ctx context.Context, item qiao.Item) error
+			Take(ctx context.Context, item qiao.Item) error
+			Release(ctx context.Context, item qiao.Item) error
+		}`)
+	made, err := actiongen.Generate("p.go", source, actiongen.Options{})
+	require.NoError(t, err)
+	assert.Contains(t, string(made.Code), `qiao "example.com/shop/model"`)
+	_, err = actiongen.Generate("p.go", source, actiongen.Options{Setup: true})
+	assert.ErrorContains(t, err, "give it another name")
+}

@@ -17,7 +17,6 @@ var generatorImports = map[string]string{
 	"context":      "context",
 	"sql":          "database/sql",
 	"time":         "time",
-	"qiao":         "github.com/qiao-tx/qiao",
 	"rm":           "github.com/qiao-tx/qiao/rm",
 	"tcc":          "github.com/qiao-tx/qiao/rm/tcc",
 	"fence":        "github.com/qiao-tx/qiao/rm/tcc/fence",
@@ -41,18 +40,18 @@ func (w *writer) recordImports(typ string) {
 }
 
 // writeImports writes the import declaration for all packages in w.usedPackages. It takes each path from the source
-// file's imports, or else from generatorImports. Missing and conflicting imports are added to w.problems.
+// file's imports, or else from w.ownImports. Missing and conflicting imports are added to w.problems.
 func (w *writer) writeImports(out *bytes.Buffer) {
 	var std, others []string
 	for _, name := range slices.Sorted(maps.Keys(w.usedPackages)) {
 		importPath, spec := w.importOf(name)
 		switch {
-		case importPath == "" && generatorImports[name] == "":
+		case importPath == "" && w.ownImports[name] == "":
 			w.problems.add(w.position(w.file.Name), "a type is of package %s, which no import is called; import it by that name", name)
 			continue
 		case importPath == "":
-			importPath = generatorImports[name]
-		case generatorImports[name] != "" && importPath != generatorImports[name]:
+			importPath = w.ownImports[name]
+		case w.ownImports[name] != "" && importPath != w.ownImports[name]:
 			w.problems.add(w.position(spec), "the import %q is called %s here, as a package of the generated code is; give it another name", importPath, name)
 			continue
 		}
