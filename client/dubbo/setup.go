@@ -31,8 +31,8 @@ type App interface {
 // Setup adds Qiao's filters after dubbo-go's default filters and your own. A call that a rate limit or a shutdown
 // rejects then fails, also outside of transactions, where dubbo-go would return an empty success.
 //
-// At SIGTERM, dubbo-go ends the process without running deferred calls. So Setup closes app during dubbo-go's shutdown:
-// after the servers have stopped accepting calls, and while the clients can still make them.
+// At SIGTERM, dubbo-go ends the process without waiting for deferred calls. So Setup closes app during dubbo-go's
+// shutdown: after the servers have stopped accepting calls, and while the clients can still make them.
 func Setup(app App) { SetupWith(app, Config{}) }
 
 // SetupWith is like [Setup], with further settings.
