@@ -23,6 +23,7 @@ func TestWithTheOldestDubboGo(t *testing.T) {
 	}
 	skipped := t.Name() +
 		"|TestSetupKeepsAnAttachedHTTPHandler" + // 3.3.1 cannot attach a handler.
+		"|TestOneTrace/dubbo" + // Over dubbo, 3.3.1's own filter for OpenTelemetry does not find the caller's trace.
 		"|TestWhereTheProviderFilterIsNamed/tri" // 3.3.1 answers 404 for the second service, which has no filter of Qiao's.
 	modfile := "-modfile=" + filepath.Join(dir, "go.mod")
 	for _, args := range [][]string{
