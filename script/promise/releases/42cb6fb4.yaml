@@ -1,4 +1,9 @@
 # How this release's tests differ on the present code. script/promise/expected.go explains the keys.
+differences:
+  - package: test/commands
+    tests: [TestCommands/actions/tx_retry_*, TestCommands/stuck/tx_retry_*, TestCommands/stuck/tx_show_*]
+    output: '\.consequence was "[^"]*the values that the reason calls after[^"]*", is "[^"]*the values that the transaction wrote'
+    corrects: the advice before a retry did not say which values to restore
 shared:
   internal/backlog: internal/backlog
   internal/connwait: internal/connwait
