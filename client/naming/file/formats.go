@@ -77,7 +77,8 @@ func splitProperty(line string) (key, value string, err error) {
 	return key, value, err
 }
 
-// unescape replaces each \uXXXX with its character, and removes the backslash from any other escape sequence.
+// unescape replaces each Unicode escape, such as \u6865, with its character, and removes the backslash from any other
+// escape sequence.
 func unescape(text string) (string, error) {
 	var plain strings.Builder
 	for i := 0; i < len(text); i++ {
