@@ -48,6 +48,7 @@ const (
 	CanShowCalls        // The node knows the ReportHazard kind `unverified-call`. Send that kind to no other node.
 	CanIdentify         // The node serves Identify.
 	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`. Send that kind to no other node.
+	CanWarnOfWrites     // The node knows the ReportHazard kinds `lost-update` and `outside-transaction`. Send those kinds to no other node.
 )
 
 // capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
@@ -56,6 +57,7 @@ var capabilityNames = []string{
 	"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive",
 	"", "", // Extended and Listed
 	"warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors",
+	"write-warnings",
 }
 
 // The base capabilities of a coordinator node and of a client in this release. Callers add further capabilities to

@@ -66,6 +66,11 @@ const (
 	// HazardHiddenError means that a transaction has committed although a handler threw an exception, which the
 	// handler's reply hid behind a success status.
 	HazardHiddenError HazardKind = "hidden-error"
+	// HazardLostUpdate means that a Java service has overwritten a value that had changed since its transaction read it.
+	HazardLostUpdate HazardKind = "lost-update"
+	// HazardOutsideTransaction means that a Java service has written, or called another service, without the global
+	// transaction to which the work may belong.
+	HazardOutsideTransaction HazardKind = "outside-transaction"
 	// HazardOther replaces any kind that this release does not know.
 	HazardOther HazardKind = "other"
 )
@@ -92,6 +97,10 @@ var remedies = map[HazardKind]string{
 	HazardTwoCoordinators: "give every service the addresses of one coordinator only; to use several servers, make them one cluster or give them one store; preset 2 refuses this",
 	HazardSharedTable:     "if both pools use the same rows, give them the same ResourceID if they have the same undo_log, and otherwise use the table through one of them",
 	HazardHiddenError:     "the transaction committed without the work that the exception prevented, so check its data; let the caller check the reply and return an error, or call with tm.AcceptErrors if the error is expected; preset 2 refuses this",
+
+	// Only Qiao's Java starter reports these kinds.
+	HazardLostUpdate:         "if the transaction committed, correct the row; qiao.safe-defaults=true refuses such writes",
+	HazardOutsideTransaction: "if the work belonged to a transaction that rolled back, undo it; the report names the setting or the change of code that prevents this",
 
 	HazardOther: "see the log of the application, whose SDK is newer than this server",
 }
@@ -122,7 +131,7 @@ func (k HazardKind) Harmless() bool { return k == HazardRefused }
 func (k HazardKind) Warning() bool {
 	switch k {
 	case HazardUndecided, HazardRunningCall, HazardStoredReply, HazardUnverifiedCall,
-		HazardTwoCoordinators, HazardSharedTable, HazardHiddenError:
+		HazardTwoCoordinators, HazardSharedTable, HazardHiddenError, HazardLostUpdate, HazardOutsideTransaction:
 		return true
 	}
 	return false

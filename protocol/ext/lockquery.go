@@ -126,6 +126,9 @@ func ParseClaim(h Head) Claim { return Claim{h[protocol.HeadDelivery], h[protoco
 
 // Release ends reservations that were made with Reserve. The request has the XID of their transaction, and no rows. The
 // response may be ignored.
+//
+// A client that has itself refused a write of the transaction, to prevent a lost update, may send a Release with a
+// Conflict. The response to the rollback then has that Conflict, so that the initiator can retry.
 type Release struct {
 	// Selects the reservations to end. Clients send `holder`. Nodes may also send `connection`, for all reservations of
 	// a client that has disconnected, or `transaction`, for all reservations of a transaction that is decided or has

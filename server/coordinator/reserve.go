@@ -19,6 +19,8 @@ const (
 	// recheckEvery is the interval at which blocked requests check a shared store for released locks. It deliberately
 	// does not divide PollEvery, the interval at which the queue looks for requests that are blocked by a rollback.
 	recheckEvery = 23 * time.Millisecond
+	// maxClientConflict limits the text of a conflict that a client reports, in bytes.
+	maxClientConflict = 1000
 )
 
 // reservation holds the state of an ext.Reserve request until its reply is sent. A
@@ -153,6 +155,10 @@ func (c *Coordinator) release(from Caller, xid string, head map[string]string, r
 		c.locks.released(xid)
 	case protocol.ReleaseConnection:
 		c.locks.disconnect(from.ClientID)
+	}
+	if cause := ext.ParseConflict(head).Message; cause != "" {
+		conflict := ext.Conflict{Message: protocol.Truncate(cause, maxClientConflict)}
+		c.locks.step(lockqueue.RefusedElsewhere{XID: xid, Conflict: conflict, Now: c.nowMillis()})
 	}
 	if !ext.IsForwarded(head) {
 		c.releaseAtArbiter(from, xid, release.Scope, release.Holder)

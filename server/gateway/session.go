@@ -371,7 +371,7 @@ func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 // capabilities returns the protocol extensions that the server announces to clients.
 func (s *Server) capabilities() ext.Capabilities {
 	const always = ext.Node | ext.CanWaitLong | ext.CanRevoke | ext.SeataUndo | ext.CanTrackReads
-	const reports = ext.CanReport | ext.CanWarn | ext.CanShowCalls | ext.CanShowHiddenErrors
+	const reports = ext.CanReport | ext.CanWarn | ext.CanShowCalls | ext.CanShowHiddenErrors | ext.CanWarnOfWrites
 	return always | ext.ReserveFirst.If(s.sharesStore()) | reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
 }
 

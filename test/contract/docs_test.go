@@ -50,6 +50,19 @@ func tableOf(gaps gapList) string {
 	return table + "\n"
 }
 
+func TestTheJavaManualNamesEveryGapOfJava(t *testing.T) {
+	page, err := os.ReadFile(manual + "java.md")
+	require.NoError(t, err)
+	needsJava := func(p pattern) bool {
+		return slices.Contains(p["caller"], inJava) || slices.Contains(p["callee"], inJava)
+	}
+	for _, g := range loadGaps(t) {
+		if slices.ContainsFunc(g.Where, needsJava) {
+			assert.True(t, g.Java != "" && strings.Contains(string(page), "\n| "+g.Java), "docs/java.md has no row %q for the gap %q", g.Java, g.Case)
+		}
+	}
+}
+
 // sectionsWithoutScenarios lists the sections that promise nothing to a service with the default settings.
 var sectionsWithoutScenarios = []string{
 	"guarantees.md#where-the-guarantees-hold", "reads.md#what-you-can-rely-on", "reads.md#what-is-not-guaranteed", "reads.md#cost",

@@ -3,6 +3,7 @@
 #
 #   case       the words for that table
 #   reason     why the guarantee does not hold
+#   java       for a gap of Java, the beginning of its row in the table of docs/java.md
 #   where      the combinations, as a list of patterns; a dimension that a pattern leaves out matches every value
 #   fails      the scenarios that must fail there; if one passes, the gap has closed, and the test fails
 #   sometimes  the scenarios whose failure depends on timing; they count as gaps even when they pass
@@ -99,12 +100,14 @@
 
 - case: *no-receipts
   reason: The starter is inactive, so a Java caller does not track its calls.
+  java: The coordinator is Seata's server.
   where: [{coordinator: [Seata], caller: [Java]}]
   fails: [running-call]
   failure: the database has 70
 
 - case: *no-receipts
   reason: Dubbo Java repeats a call after a timeout or a lost connection, and both runs commit.
+  java: The coordinator is Seata's server.
   where: [{coordinator: [Seata], caller: [Java], transport: [Triple, dubbo]}]
   fails: [repeated-call]
   sometimes: [shop-books, shop-saves, shop-audits]
@@ -112,6 +115,7 @@
 
 - case: *no-receipts
   reason: The starter is inactive, so a Java callee does not look at the second header.
+  java: The coordinator is Seata's server.
   where: [{coordinator: [Seata], callee: [Java]}]
   fails: [dropped-xid]
   failure: the database has 70
@@ -133,6 +137,7 @@
 
 - case: SQL, Redis or Seata's server, and calls to Java, which are refused with `ErrCannotValidate`
   reason: These coordinators do not remember reads, and Java does not report them.
+  java: A Go transaction with repeatable reads calls the service.
   where: [{caller: [Go], coordinator: *locking}, {caller: [Go], callee: [Java]}]
   fails: [repeatable-*]
   failure: ^refused.*repeatable reads cannot be validated
@@ -162,12 +167,14 @@
 
 - case: &java-grpc repeated and half-done calls, and a dropped XID, if Java uses gRPC
   reason: The starter has no gRPC interceptor, so a Java caller asks for no receipts.
+  java: Calls go over gRPC.
   where: [{caller: [Java], transport: [gRPC]}]
   fails: [repeated-call*, ignored-failure, running-call]
   failure: the database has (40|70)
 
 - case: *java-grpc
   reason: The starter has no gRPC interceptor, so a Java callee gives no receipts, and does not see the second header.
+  java: Calls go over gRPC.
   where: [{callee: [Java], transport: [gRPC]}]
   fails: [repeated-call*, dropped-xid]
   failure: the database has (40|70)
@@ -176,58 +183,80 @@
 
 - case: plain queries in Java
   reason: Seata's client protects only SELECT … FOR UPDATE.
+  java: A plain query reads a value that may still be rolled back.
   where: [{callee: [Java]}]
   fails: [dirty-read-*, half-a-transfer]
   sometimes: [dirty-read-from-snapshot, shop-audits, hermitage-G1*, hermitage-OTV]
   failure: the query returned|the anomaly has occurred
 
-- case: Java code that loads a row and saves it
-  reason: Neither Seata's client nor the starter compares a saved row with the loaded row.
+- case: Java code that saves a row which another process has loaded
+  reason: The starter remembers reads in its own memory.
+  java: One process loads a row, and another saves it.
   where: [{callee: [Java]}]
+  fails: [stale-save, stale-upsert, stale-save-elsewhere-*]
+  sometimes: [stale-delete, stale-save-of-price, stale-save-retried, stale-redemption-by-time, hermitage-P4]
+  failure: &lost-update the anomaly has occurred|the database has 1\d\d|both transactions have committed|the books are off
+
+- case: Java code that saves a value from before a reload, or from an expression, a generated column or a missing row
+  reason: The starter compares only the columns that the latest query of a row has returned.
+  java: A save rests on
+  where: [{callee: [Java]}]
+  fails: [stale-save-after-second-query, stale-save-of-missing-row, stale-save-of-json-member, stale-save-of-generated-column, stale-redemption-after-count]
+  failure: *lost-update
+
+- case: &inactive Java code that loads a row and saves it, with Seata's server
+  reason: The starter is inactive there.
+  java: The coordinator is Seata's server.
+  where: [{callee: [Java], coordinator: [Seata]}]
   fails: [stale-*]
   sometimes: [busy-row, shop-saves, hermitage-P4]
-  failure: the anomaly has occurred|the database has 1\d\d|both transactions have committed|the books are off
+  failure: *lost-update
 
 - case: a Java write on a thread without the XID
-  reason: Java has no strict mode.
+  reason: Java has no strict mode, so the starter only reports such a write.
+  java: A write has no XID
   where: [{callee: [Java]}]
   fails: [lost-context]
   failure: the database has 70
 
-- case: Java code that saves a value which is rolled back
-  reason: The write waits for the rollback in the starter's queue, or in Seata's retries, and then saves the dirty value.
-  where:
-    - {callee: [Java], coordinator: [log-1, log-3, SQL, Redis], transport: [HTTP, Triple, dubbo]}
-    - {callee: [Java], style: [autocommit, pool]}
+- case: *inactive
+  reason: Seata repeats an autocommit statement after the holder's rollback, and then saves the dirty value.
+  java: The coordinator is Seata's server.
+  where: [{callee: [Java], coordinator: [Seata], style: [autocommit, pool]}]
   fails: [save-of-rolled-back-value]
   failure: the database has 80
 
 - case: a Java caller, which is not told that its rollback is stuck
   reason: Seata's client only logs the failure, and throws the application's own exception.
+  java: A rollback gets stuck.
   where: [{caller: [Java]}]
   fails: [dirty-row-reported]
   failure: did not end as decided.*Declined
 
 - case: &java-locks a row that Java has only read with `FOR UPDATE`, which is free when the local transaction ends
   reason: Seata's client waits for the row's global lock, but does not take it.
+  java: A row is only read with `FOR UPDATE`.
   where: [{callee: [Java]}]
   fails: [locking-read, locked-limit]
   failure: the database has (70|2,)
 
 - case: *java-locks
   reason: The same holds for the caller's rows.
+  java: A row is only read with `FOR UPDATE`.
   where: [{caller: [Java]}]
   fails: [locked-audit]
   failure: returned 170
 
 - case: &no-queue writes in Java over gRPC or with Seata's server, which can fail or miss their row instead of waiting
   reason: The starter's queue is off there, so the statement's condition sees an undecided value.
+  java: Calls go over gRPC.
   where: [{callee: [Java], transport: [gRPC]}, {callee: [Java], coordinator: [Seata]}]
   fails: [guarded-debit-after-rollback]
   failure: the database has 100, want 20
 
 - case: *no-queue
   reason: Without the queue, the waiting local transaction holds the row that the rollback needs, and has to give up.
+  java: Calls go over gRPC.
   where:
     - {callee: [Java], style: [local, read-only], transport: [gRPC]}
     - {callee: [Java], style: [local, read-only], coordinator: [Seata]}

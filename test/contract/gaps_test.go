@@ -22,10 +22,10 @@ import (
 
 // gap is an entry of gaps.yaml, which explains the fields.
 type gap struct {
-	Case, Reason     string
-	Where            []pattern
-	Fails, Sometimes []string
-	Failure          *regexp.Regexp
+	Case, Reason, Java string
+	Where              []pattern
+	Fails, Sometimes   []string
+	Failure            *regexp.Regexp
 }
 
 type gapList []*gap

@@ -25,6 +25,7 @@ var saves = guarantee{"No update is lost", append([]scenario{
 		return inOrder(querying(new(atomic.Int64), loadProduct, r.id), executing(saveStock, r.id))
 	}),
 	staleSave("stale-upsert", func(r *run) handler { return executing(r.upsertStock(), r.id, r.id, r.id) }),
+	{name: "stale-save-in-one-process", states: noLostUpdate, run: saveInOneProcessLosesNoSale},
 	{name: "stale-delete", states: checkedWrites, run: deleteLosesNoSale},
 	{name: "stale-save-of-missing-row", states: checkedWrites, run: upsertLosesNoInsert},
 	{name: "stale-save-of-price", states: "reads.md#locks-on-a-table-with-counters", run: priceEditLosesNoOtherEdit},
@@ -87,6 +88,16 @@ func staleSave(name string, save func(*run) handler) scenario {
 		r.must(sale())
 		r.mustSucceedOrConflict(saved)
 	}}
+}
+
+func saveInOneProcessLosesNoSale(r *run) {
+	loader := r.begin()
+	r.must(loader.callAt(r.replicaURL(0), r.reading(querying(new(atomic.Int64), loadProduct, r.id))))
+	sale := r.startWriter(takeStock, r.id)
+	saved := loader.save(executing("UPDATE product SET stock = ? WHERE id = ?", 110, r.id))
+	r.expectStored(r.stockDB, loadStock, 100+ifCommitted(saved, 10)-ifCommitted(sale(), 30))
+	r.must(sale())
+	r.mustSucceedOrConflict(saved)
 }
 
 // safeWrite is like staleSave for a write that cannot lose the sale, so both must commit. It adds 10 to stock or price.

@@ -18,10 +18,11 @@ var (
 	hotPayment  = flag.Duration("hot-payment", 10*time.Millisecond, "the time from an order's write to its decision, on one row")
 	hotCallers  = flag.Int("hot-callers", 16, "the callers in Java")
 	hotGo       = flag.Int("hot-go-callers", 8, "the callers in Go")
-	hotStyles   = flag.String("hot-styles", "autocommit,transactional,for-update,by-owner", "how Java writes the row")
+	hotStyles   = flag.String("hot-styles", "autocommit,transactional,for-update,by-owner,load-and-save", "how Java writes the row")
 	hotORM      = flag.String("hot-orm", "mybatis", "mybatis or jpa")
 	hotDatabase = flag.String("hot-database", "MariaDB", "MariaDB, MySQL or PostgreSQL")
 	hotSeata    = flag.String("hot-seata", newestSeata, "the version of Seata's client")
+	hotSafe     = flag.Bool("hot-safe", true, "whether the starter has qiao.safe-defaults")
 	hotRounds   = flag.Int("hot-rounds", 10, "the turns that both services take on rows of their own")
 )
 
@@ -31,14 +32,14 @@ const warmupOrders = 50_000
 
 var serviceNames = []string{"Seata", "starter"}
 
-// BenchmarkStarter compares a Spring service without Qiao's starter and with it, both with default settings.
+// BenchmarkStarter compares a Spring service without Qiao's starter and with it.
 func BenchmarkStarter(b *testing.B) {
 	s := openStock(b, stockStack{*hotORM, *hotDatabase, *hotSeata})
 	// These options override the defaults of tests, which start Java with a small heap and without its optimizing
 	// compiler.
 	options := []string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-Xms1g", "-Xmx1g", "-Dlogging.level.root=off"}
 	plain := s.inJava(s.startJava(b, false, options...))
-	starter := s.inJava(s.startJava(b, true, options...))
+	starter := s.inJava(s.startJava(b, true, append(options, fmt.Sprint("-Dqiao.safe-defaults=", *hotSafe))...))
 	styles := strings.Split(*hotStyles, ",")
 	for _, style := range styles {
 		for i, service := range []seller{plain, starter} {
@@ -69,6 +70,9 @@ func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 	fmt.Printf("%s; Go alone %s\n", s.stockStack, sell(s.inGo, *hotGo, "transactional"))
 	for style := range strings.SplitSeq(*hotStyles, ",") {
 		for i, service := range []seller{plain, starter} {
+			if style == "load-and-save" && (i == 0 || !*hotSafe) {
+				continue // the books would be wrong
+			}
 			alone := sell(service, *hotCallers, style)
 			ofGo := make(chan sales)
 			go func() { ofGo <- sell(s.inGo, *hotGo, "transactional") }()

@@ -71,7 +71,9 @@ func (s *shop) testStartUpLine(t *testing.T) {
 	assert.Regexp(t, "INFO.*lock queue", lines[0])
 	assert.Empty(t, s.logLines("Seata's proxy"), "a warning of unprotected data sources")
 	for name, db := range s.databases {
-		assert.Equal(t, name != "late" && name != "unpooled", strings.Contains(lines[0], db.resourceID), "%s in %s", name, lines[0])
+		checked, queued, _ := strings.Cut(lines[0], "lock queue")
+		assert.Equal(t, name != "late", strings.Contains(checked, db.resourceID), "%s in %s", name, checked)
+		assert.Equal(t, name != "late" && name != "unpooled", strings.Contains(queued, db.resourceID), "%s in %s", name, queued)
 		warnings := s.logLines("The lock queue is off for " + db.resourceID + ", because ")
 		if name == "unpooled" {
 			require.Len(t, warnings, 1)

@@ -12,6 +12,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -107,6 +108,7 @@ type shop struct {
 	*market
 	address   string
 	log       func() string
+	process   *os.Process
 	databases map[string]*shopDatabase
 }
 
@@ -126,7 +128,8 @@ type shopConfig struct {
 	// properties are Spring's, in the form "name=value".
 	properties []string
 	// home is the user's home directory, where libraries write their files. The default is an empty directory.
-	home string
+	home             string
+	withoutUndoTable bool
 }
 
 func (m *market) startShop(t *testing.T, properties ...string) *shop {
@@ -157,12 +160,18 @@ func (m *market) startShopWith(t *testing.T, cfg shopConfig) *shop {
 	for _, name := range cfg.databases {
 		dsn := testenv.MariaDB(t)
 		s.databases[name] = openDatabase(t, dsn)
+		if cfg.withoutUndoTable {
+			_, err := s.databases[name].Exec("DROP TABLE undo_log")
+			require.NoError(t, err)
+		}
 		arguments = append(arguments, "--shop.url."+name+"="+testenv.JDBC(t, dsn))
 	}
 	for _, property := range cfg.properties {
 		arguments = append(arguments, "--"+property)
 	}
-	s.log, _ = testenv.StartJavaCommand(t, "the shop at "+s.address, m.java(t, arguments), "The shop is open")
+	cmd := m.java(t, arguments)
+	s.log, _ = testenv.StartJavaCommand(t, "the shop at "+s.address, cmd, "The shop is open")
+	s.process = cmd.Process
 	return s
 }
 

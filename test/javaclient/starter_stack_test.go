@@ -26,7 +26,9 @@ type stack struct {
 	// dynamic gives the application dynamic-datasource, with Druid, instead of Spring Boot's pool.
 	dynamic  bool
 	actuator bool
-	java8    bool
+	// breaker gives the application Spring Cloud's Resilience4j and WebClient.
+	breaker bool
+	java8   bool
 }
 
 var (
@@ -96,6 +98,9 @@ func (s stack) mavenOptions() []string {
 	if s.hasBoot4() {
 		options = append(options, "-Prestclient")
 	}
+	if s.breaker {
+		options = append(options, "-Pbreaker", "-Dwebclient.starter="+map[bool]string{true: "webclient", false: "webflux"}[s.hasBoot4()])
+	}
 	if s.actuator {
 		options = append(options, "-Pactuator")
 	}
@@ -117,7 +122,10 @@ func (s stack) sources(t *testing.T) map[string][]byte {
 		renamed = append(renamed, "boot.restclient.", "boot.web.client.")
 	}
 	imports := strings.NewReplacer(renamed...)
-	leftOut := map[string]bool{"RestClientCaller.java": !s.hasRestClient(), "DynamicStocks.java": !s.dynamic, "DubboCaller.java": s.dubbo == ""}
+	leftOut := map[string]bool{
+		"RestClientCaller.java": !s.hasRestClient(), "DynamicStocks.java": !s.dynamic, "DubboCaller.java": s.dubbo == "",
+		"ThreadedCallers.java": !s.breaker,
+	}
 
 	files, err := filepath.Glob("testdata/shop/src/main/java/qiao/shop/*.java")
 	require.NoError(t, err)

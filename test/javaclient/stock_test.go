@@ -38,9 +38,10 @@ func (s stockStack) String() string { return s.orm + "," + s.database + "," + s.
 // stock is a database of accounts with its coordinator and a Go service.
 type stock struct {
 	stockStack
-	tc   *testenv.Coordinator
-	jdbc string
-	app  *client.Client
+	tc     *testenv.Coordinator
+	jdbc   string
+	config datasource.Config
+	app    *client.Client
 	// db takes part in global transactions, plain does not.
 	db, plain *sql.DB
 	web       *http.Client
@@ -74,21 +75,30 @@ func openStock(t testing.TB, on stockStack) *stock {
 	t.Cleanup(func() { assert.NoError(t, s.plain.Close()) })
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), s.plain, dialect))
 	s.exec(t, "CREATE TABLE account (id BIGINT PRIMARY KEY, owner VARCHAR(20) NOT NULL UNIQUE, money BIGINT NOT NULL)")
+	s.exec(t, "CREATE TABLE item (id BIGINT PRIMARY KEY, code VARCHAR(20) NOT NULL UNIQUE, n BIGINT NOT NULL DEFAULT 100, "+
+		"version INT NOT NULL DEFAULT 0, label VARCHAR(20), updated_at BIGINT)")
 	for id := 1; id <= stockAccounts; id++ {
 		s.exec(t, fmt.Sprintf("INSERT INTO account VALUES (%d, 'owner%[1]d', 0)", id))
 	}
 
-	s.app, err = client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-stock"})
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, s.app.Close(context.Background())) })
-	s.db, err = datasource.Open(t.Context(), s.app.RM(), cfg)
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, s.db.Close()) })
+	s.config = cfg
+	s.app, s.db = s.openGo(t, 0)
 
 	connections := &http.Transport{MaxIdleConnsPerHost: stockAccounts}
 	t.Cleanup(connections.CloseIdleConnections)
 	s.web = &http.Client{Transport: &qiaohttp.Transport{Base: connections}}
 	return s
+}
+
+// openGo connects a Go service to the coordinator and the database.
+func (s *stock) openGo(t testing.TB, preset int) (*client.Client, *sql.DB) {
+	app, err := client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-stock", Preset: preset})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, app.Close(context.Background())) })
+	db, err := datasource.Open(t.Context(), app.RM(), s.config)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, db.Close()) })
+	return app, db
 }
 
 func (s *stock) exec(t testing.TB, statement string) {

@@ -232,7 +232,11 @@ func (g treeGenerator) tree(initiator string, depth int) []step {
 // handler returns the steps of a service that is depth calls away from the debit.
 func (g treeGenerator) handler(java bool, depth int) []step {
 	if depth == 0 {
-		steps := slices.Concat(g.sideStep(java), g.work(0, 0, 0, 200, 600), []step{g.at.debit}, g.work(0, 200, 450, 700))
+		debit := g.at.debit
+		if java {
+			debit.Load = pick(g.Rand, "", "", "here", "elsewhere")
+		}
+		steps := slices.Concat(g.sideStep(java), g.work(0, 0, 0, 200, 600), []step{debit}, g.work(0, 200, 450, 700))
 		if g.IntN(2) == 0 {
 			return []step{local(steps...)}
 		}

@@ -69,6 +69,9 @@ type step struct {
 	Item int `json:"item,omitempty"`
 	// LockRetries replaces Seata's default of 30 for a DEBIT in Java.
 	LockRetries int `json:"lockRetries,omitempty"`
+	// Load makes a DEBIT in Java save a value that was loaded "here", or "elsewhere", by the test's own process. Without
+	// it, the update is relative.
+	Load string `json:"load,omitempty"`
 }
 
 func plan(steps ...step) string {

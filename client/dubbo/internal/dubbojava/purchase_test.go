@@ -93,6 +93,9 @@ func describe(steps []step) string {
 		if s.Op == "CALL" {
 			text += " " + s.At
 		}
+		if s.Load != "" {
+			text += " loaded " + s.Load
+		}
 		if s.Impatient {
 			text += " impatient"
 		}
@@ -274,6 +277,11 @@ func (s *shop) prepare(t *testing.T, p purchase, java service) *trial {
 	for name, handle := range map[string]func(*http.Request){"/begin": tr.beginDebit, "/end": tr.endDebit, "/await": tr.awaitDebits} {
 		s.reports.HandleFunc(path+name, func(_ http.ResponseWriter, r *http.Request) { handle(r) })
 	}
+	s.reports.HandleFunc(path+"/load", func(w http.ResponseWriter, _ *http.Request) {
+		var taken int
+		assert.NoError(t, s.plain.QueryRow("SELECT taken FROM stock WHERE item = ?", tr.item).Scan(&taken))
+		fmt.Fprint(w, taken)
+	})
 	tr.plan = p.steps(site{
 		java:        java,
 		golang:      serviceAt(s.goHTTP, goPorts),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -43,7 +44,8 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 		}
 		d.problem("services", fmt.Sprintf("%s has not carried out its orders for %s (transactions that wait: %d): %s",
 			away.Resource, display.Since(away.Since), away.Transactions, strings.TrimSpace(away.Reason)),
-			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
+			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more"+
+				undoTableHint(away.Resource, away.Reason))
 	}
 
 	// Count the transactions that no group above describes. If the list was cut
@@ -139,9 +141,20 @@ func Remedy(g *operator.ProblemGroup) string {
 		return "`qiao tx sql --problem " + g.ID + " > repair.sql`; run that in the database, then " + command(operator.Retry) +
 			", then the script again; " + show + " has the values"
 	case isRetrying(t):
-		return "start or repair " + cmp.Or(g.Service, "the service that owns this resource") + "; " + show + " tells more"
+		return "start or repair " + cmp.Or(g.Service, "the service that owns this resource") + "; " + show + " tells more" +
+			undoTableHint(g.Resource, t.Reason)
 	case g.Count == 1:
 		return show + " says what to do"
 	}
 	return show + " says what to do; with `" + selection + "` in place of the XID, a command acts on all"
+}
+
+// undoTableHint returns the addition to a remedy if the rollback of a database's branch fails without a reason. Seata's
+// Java client never gives one, and a missing undo_log is a common cause.
+func undoTableHint(resource, reason string) string {
+	silentFailure := protocol.BranchPhaseTwoRollbackFailedRetryable.String() + " and gave no reason"
+	if !strings.HasPrefix(resource, "jdbc:") || !strings.Contains(reason, silentFailure) {
+		return ""
+	}
+	return "; a Java service under AT answers like this if its database lacks the table undo_log, which `qiao undo-table` creates"
 }

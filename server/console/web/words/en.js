@@ -76,6 +76,8 @@ export const en = {
   "hazard.unverified-call": "Call without a receipt",
   "hazard.stored-reply": "Stored reply",
   "hazard.hidden-error": "Hidden error",
+  "hazard.lost-update": "Lost update",
+  "hazard.outside-transaction": "Work outside of the transaction",
   "hazard.failed-xa-branch": "Failed XA branch",
   "hazard.other": "Other hazard",
 

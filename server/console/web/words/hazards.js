@@ -21,6 +21,8 @@ export const remedies = {
   "stored-reply": "如果事务已提交，请检查该调用的工作是否已完成。请把幂等记录保存在服务自己的数据库中，使其一同回滚；client.Config.Preset 会拒绝这种情况。",
   "hidden-error": "事务已提交，但缺少被该异常中断的工作，请检查其数据。让调用方检查响应并返回错误；如果该错误在预期之内，请用 tm.AcceptErrors 发起调用。预设 2 会拒绝这种情况。",
   "failed-xa-branch": "除非该服务是有意回滚该分支，否则它的工作已丢失：请在数据库日志中查找失败的 PREPARE，并重做该工作；client.Config.Preset 和设置 xa-failure-rolls-back 会拒绝这种情况。",
+  "lost-update": "如果事务已提交，请修正该行；qiao.safe-defaults=true 会拒绝这类写入。",
+  "outside-transaction": "如果这项工作属于某个已回滚的事务，请撤销它；报告中写明了可以避免该问题的设置或代码改动。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };
 

@@ -77,6 +77,8 @@ export const zh = {
   "hazard.unverified-call": "没有回执的调用",
   "hazard.stored-reply": "重放的应答",
   "hazard.hidden-error": "被掩盖的错误",
+  "hazard.lost-update": "丢失更新",
+  "hazard.outside-transaction": "事务之外的工作",
   "hazard.failed-xa-branch": "失败的 XA 分支",
   "hazard.other": "其他隐患",
 

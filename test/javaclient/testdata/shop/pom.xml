@@ -28,6 +28,10 @@
     <profile><id>actuator</id><dependencies>
       <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-actuator</artifactId></dependency>
     </dependencies></profile>
+    <profile><id>breaker</id><dependencies>
+      <dependency><groupId>org.springframework.cloud</groupId><artifactId>spring-cloud-starter-circuitbreaker-resilience4j</artifactId></dependency>
+      <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-${webclient.starter}</artifactId></dependency>
+    </dependencies></profile>
     <profile><id>alibaba</id><dependencies>
       <dependency><groupId>com.alibaba.cloud</groupId><artifactId>spring-cloud-starter-alibaba-seata</artifactId><version>${alibaba.version}</version></dependency>
     </dependencies></profile>

@@ -4,6 +4,7 @@ spring:
 server:
   address: 127.0.0.1
   port: 0
+mybatis-plus.global-config.banner: false
 seata.service.vgroup-mapping.default_tx_group: default
 ---
 spring.config.activate.on-profile: mybatis
@@ -12,4 +13,4 @@ spring.autoconfigure.exclude:
   - org.springframework.boot.autoconfigure.data.jpa.JpaRepositoriesAutoConfiguration
 ---
 spring.config.activate.on-profile: jpa
-spring.autoconfigure.exclude: org.mybatis.spring.boot.autoconfigure.MybatisAutoConfiguration
+spring.autoconfigure.exclude: com.baomidou.mybatisplus.autoconfigure.MybatisPlusAutoConfiguration

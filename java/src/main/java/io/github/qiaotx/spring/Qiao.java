@@ -1,7 +1,10 @@
 package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.call.AcceptedErrors;
+import io.github.qiaotx.spring.call.AsyncWork;
 import io.github.qiaotx.spring.support.Binding;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import java.util.function.Supplier;
 
 /** The methods that an application may call. Most applications need none of them. */
@@ -33,5 +36,32 @@ public final class Qiao {
         try (Binding unused = AcceptedErrors.bind()) {
             calls.run();
         }
+    }
+
+    /**
+     * Runs work of the current global transaction on another thread, like {@code tm.Go} in Go:
+     *
+     * <pre>{@code
+     * CompletableFuture<Price> price = Qiao.supplyAsync(() -> prices.quote(item), executor);
+     * Qiao.runAsync(() -> stock.take(item), executor);
+     * order.setTotal(price.join().total()); // the commit also waits for stock.take
+     * }</pre>
+     *
+     * <p>The commit waits for the work, and so does the reply of a called service. If the work throws, the transaction
+     * rolls back, so catch the exceptions that you expect inside of it. Stages that you add to the result run outside of
+     * the transaction. Without a transaction, this is {@link CompletableFuture#supplyAsync(Supplier, Executor)}.
+     */
+    public static <T> CompletableFuture<T> supplyAsync(Supplier<T> work, Executor executor) {
+        return AsyncWork.supply(work, executor);
+    }
+
+    /** Like {@link #supplyAsync}, for work without a result. */
+    public static CompletableFuture<Void> runAsync(Runnable work, Executor executor) {
+        return supplyAsync(
+                () -> {
+                    work.run();
+                    return null;
+                },
+                executor);
     }
 }

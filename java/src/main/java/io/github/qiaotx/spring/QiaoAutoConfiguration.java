@@ -1,6 +1,7 @@
 package io.github.qiaotx.spring;
 
-import io.github.qiaotx.spring.lock.DataSources;
+import io.github.qiaotx.spring.datasource.AutomaticProxies;
+import io.github.qiaotx.spring.datasource.DataSources;
 import io.github.qiaotx.spring.seata.Coordinator;
 import org.apache.seata.core.model.TransactionManager;
 import org.apache.seata.tm.TransactionManagerHolder;
@@ -49,13 +50,18 @@ public class QiaoAutoConfiguration {
             return beans -> {
                 QiaoProperties properties = QiaoProperties.of(environment);
                 Coordinator.enable();
-                DataSources.enableQueue(properties.lockWait());
+                DataSources.enable(properties.lockWait(), properties.safeDefaults());
                 TransactionManager seata = TransactionManagerHolder.get();
                 if (seata instanceof ReceiptTransactionManager) { // in tests, several applications share the client
                     seata = ((ReceiptTransactionManager) seata).seata();
                 }
                 TransactionManagerHolder.set(new ReceiptTransactionManager(seata, properties));
             };
+        }
+
+        @Bean
+        static BeanPostProcessor qiaoAutomaticProxies(Environment environment) {
+            return new AutomaticProxies(QiaoProperties.of(environment).safeDefaults());
         }
 
         @Bean

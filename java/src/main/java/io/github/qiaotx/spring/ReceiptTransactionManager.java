@@ -1,15 +1,18 @@
 package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.call.Delays;
+import io.github.qiaotx.spring.call.LostContext;
 import io.github.qiaotx.spring.call.ManualRollback;
 import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.HiddenError;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.receipt.Scope;
 import io.github.qiaotx.spring.receipt.Scopes;
+import io.github.qiaotx.spring.save.ReadMemory;
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.Exchange;
 import io.github.qiaotx.spring.seata.Hazard;
+import io.github.qiaotx.spring.seata.KeepAlives;
 import io.github.qiaotx.spring.support.Background;
 import io.github.qiaotx.spring.support.Statistics;
 import java.util.Arrays;
@@ -61,11 +64,19 @@ final class ReceiptTransactionManager implements TransactionManager {
     private final TransactionManager seata;
     private final boolean checked;
     private final boolean refuseHiddenErrors;
+    private final boolean safeDefaults;
+
+    /** The property that messages name if the coordinator cannot give a guarantee. */
+    private final String guarantee;
+
     private final Map<String, Transaction> open = new ConcurrentHashMap<>();
 
     private static final class Transaction {
         final Scope scope;
         final Future<?> expiry;
+
+        /** The value of {@link System#nanoTime} at the transaction's timeout. */
+        final long deadline;
 
         /**
          * The refusal of the commit, or null. It is cached because Seata retries a commit that throws, and the
@@ -73,7 +84,8 @@ final class ReceiptTransactionManager implements TransactionManager {
          */
         volatile CommitRefusedException refusal;
 
-        Transaction(Scope scope, Future<?> expiry) {
+        Transaction(Scope scope, Future<?> expiry, int timeoutMillis) {
+            this.deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(timeoutMillis);
             this.scope = scope;
             this.expiry = expiry;
         }
@@ -83,6 +95,8 @@ final class ReceiptTransactionManager implements TransactionManager {
         this.seata = seata;
         this.checked = properties.checked();
         this.refuseHiddenErrors = properties.refuseHiddenErrors();
+        this.safeDefaults = properties.safeDefaults();
+        this.guarantee = properties.guarantee().orElse("");
     }
 
     TransactionManager seata() {
@@ -95,30 +109,46 @@ final class ReceiptTransactionManager implements TransactionManager {
             return seata.begin(application, group, name, timeout);
         }
         boolean wasInUse = Coordinator.prepareClient();
-        String key = TransactionalMethods.businessKey().orElse("");
-        try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, "qiao-checked", flag(), "qiao-key", key)) {
+        Optional<String> outer = OuterTransactions.problem(name);
+        if (safeDefaults && outer.isPresent()) {
+            throw new IllegalStateException(outer.get());
+        }
+        try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, beginHead())) {
             String xid = seata.begin(application, group, name, timeout);
             if (checked && !exchange.answer().containsKey("qiao-compared")) {
-                throw refuseBegin(xid, "qiao.checked");
+                throw refuseBegin(xid);
             }
             if (wasInUse || Coordinator.prepareClient()) { // the begin may have made the first connection
-                track(Scope.ofInitiator(xid, checked, Caller.current()), timeout);
-            } else if (refuseHiddenErrors) {
-                throw refuseBegin(xid, "qiao.refuse-hidden-errors");
+                track(Scope.ofInitiator(xid, checked, Caller.current()), name, timeout);
+            } else if (refuseHiddenErrors || safeDefaults) {
+                throw refuseBegin(xid);
             }
+            outer.ifPresent(cause -> LostContext.report(xid, cause));
             return xid;
         }
     }
 
-    private TransactionException refuseBegin(String xid, String property) throws TransactionException {
-        seata.rollback(xid);
-        return new TmTransactionException(TransactionExceptionCode.BeginFailed, cannotCheck(property));
+    private String[] beginHead() {
+        return new String[] {
+            "qiao-checked", flag(),
+            "qiao-key", TransactionalMethods.businessKey().orElse(""),
+            "qiao-keep-alive", safeDefaults ? "1" : ""
+        };
     }
 
-    private void track(Scope scope, int timeout) {
+    private TransactionException refuseBegin(String xid) throws TransactionException {
+        seata.rollback(xid);
+        return new TmTransactionException(TransactionExceptionCode.BeginFailed, cannotCheck());
+    }
+
+    private void track(Scope scope, String name, int timeout) {
         Future<?> expiry = Background.after(timeout + GRACE_MILLIS, () -> forget(scope.xid()));
-        open.put(scope.xid(), new Transaction(scope, expiry));
+        open.put(scope.xid(), new Transaction(scope, expiry, timeout));
+        scope.setEndpoint(() -> String.valueOf(name));
         Scopes.open(scope);
+        if (safeDefaults) {
+            KeepAlives.start(scope.xid(), timeout);
+        }
     }
 
     private void forget(String xid) {
@@ -126,6 +156,7 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (transaction != null) {
             transaction.expiry.cancel(false);
             Scopes.close(transaction.scope);
+            ReadMemory.SHARED.end(xid);
         }
     }
 
@@ -140,6 +171,7 @@ final class ReceiptTransactionManager implements TransactionManager {
             throw transaction.refusal;
         }
         try {
+            awaitTasks(transaction);
             GlobalStatus status = commitOrRefuse(transaction.scope);
             forget(xid);
             return status;
@@ -147,6 +179,24 @@ final class ReceiptTransactionManager implements TransactionManager {
             Statistics.REFUSED_COMMITS.increment();
             transaction.refusal = e;
             throw e;
+        } finally {
+            KeepAlives.stop(xid); // if Seata's retries cannot reach the coordinator either, the rows are freed
+        }
+    }
+
+    /** Waits for the transaction's work on other threads, and refuses the commit if some of it has failed. */
+    private void awaitTasks(Transaction transaction) throws TransactionException {
+        String xid = transaction.scope.xid();
+        long limit = Math.max(TimeUnit.NANOSECONDS.toMillis(transaction.deadline - System.nanoTime()), 0);
+        Optional<Throwable> failure = transaction.scope.tasks().await(limit);
+        if (!failure.isPresent()) {
+            return;
+        }
+        String cause = "its work on another thread has failed with " + failure.get();
+        if (rollsBack(xid, cause)) {
+            CommitRefusedException refusal = new CommitRefusedException(xid, cause);
+            refusal.initCause(failure.get());
+            throw refusal;
         }
     }
 
@@ -169,13 +219,15 @@ final class ReceiptTransactionManager implements TransactionManager {
         }
         Coordinator.prepareClient();
         if (checked && Coordinator.problem().isPresent() && rollsBack(xid, "")) {
-            throw new CommitRefusedException(xid, cannotCheck("qiao.checked"));
+            throw new CommitRefusedException(xid, cannotCheck());
         }
         try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, commitHead(scope, receipt))) {
             GlobalStatus status = seata.commit(xid);
             if (COMMITS.contains(status)) {
                 Statistics.COMMITTED.increment();
                 reportHazards(xid, exchange.answer(), hidden);
+            } else if (KeepAlives.silence(xid).isPresent() && status != GlobalStatus.Finished) {
+                throw new CommitRefusedException(xid, KeepAlives.silence(xid).orElse(""));
             } else if (checked) {
                 throwIfRefused(xid, exchange.answer());
             }
@@ -217,7 +269,7 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (mismatch != null) {
             Hazard.ORPHAN_BRANCH.count();
             LOG.warn(
-                    "Transaction {} has committed, although {}; correct its data, and set qiao.checked=true",
+                    "Transaction {} has committed, although {}; correct its data, and set qiao.safe-defaults=true or qiao.checked=true",
                     xid,
                     mismatch);
         } else if (hidden.isPresent()) {
@@ -237,8 +289,8 @@ final class ReceiptTransactionManager implements TransactionManager {
         }
     }
 
-    private static String cannotCheck(String property) {
-        return property + " is set, but "
+    private String cannotCheck() {
+        return guarantee + " is set, but "
                 + Coordinator.problem()
                         .orElse("the coordinator's leader does not compare receipts; upgrade every node");
     }
@@ -246,6 +298,8 @@ final class ReceiptTransactionManager implements TransactionManager {
     @Override
     public GlobalStatus rollback(String xid) throws TransactionException {
         ManualRollback.leaving(xid);
+        KeepAlives.silence(xid).ifPresent(cause -> LOG.warn("Transaction {} may have failed because {}", xid, cause));
+        KeepAlives.stop(xid);
         GlobalStatus status = seata.rollback(xid);
         ManualRollback.rolledBack(xid);
         forget(xid);

@@ -1,11 +1,14 @@
 package io.github.qiaotx.spring;
 
-import io.github.qiaotx.spring.lock.DataSources;
+import io.github.qiaotx.spring.datasource.DataSources;
+import io.github.qiaotx.spring.datasource.DataSources.Source;
 import io.github.qiaotx.spring.seata.Coordinator;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.StringJoiner;
+import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import javax.sql.DataSource;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -32,8 +35,10 @@ final class StartupCheck implements SmartInitializingSingleton {
     @Override
     public void afterSingletonsInstantiated() {
         if (!properties.enabled()) {
-            String ignored =
-                    guarantee().map(name -> "; " + name + " has no effect").orElse("");
+            String ignored = properties
+                    .guarantee()
+                    .map(name -> "; " + name + " has no effect")
+                    .orElse("");
             LOG.warn("Qiao's starter does nothing, because qiao.enabled is false{}", ignored);
             return;
         }
@@ -52,35 +57,48 @@ final class StartupCheck implements SmartInitializingSingleton {
         logFeatures();
     }
 
-    /** Returns the name of an enabled property that asks for a guarantee, such as {@code qiao.checked}. */
-    private Optional<String> guarantee() {
-        if (properties.checked()) {
-            return Optional.of("qiao.checked");
-        }
-        return properties.refuseHiddenErrors() ? Optional.of("qiao.refuse-hidden-errors") : Optional.empty();
-    }
-
     private void failIfGuaranteed(String problem) {
-        guarantee().ifPresent(name -> {
+        properties.guarantee().ifPresent(name -> {
             throw new IllegalStateException(name + " is set, but Qiao's starter cannot work, because " + problem);
         });
     }
 
     private void logFeatures() {
-        List<String> queued = DataSources.finishStartup();
+        List<Source> sources = DataSources.finishStartup();
+        if (properties.safeDefaults()) {
+            sources.forEach(source -> source.uncheckedBecause()
+                    .ifPresent(reason ->
+                            failIfGuaranteed("lost updates go unnoticed in " + source.name() + ": " + reason)));
+        }
+        String queued = names(sources, Source::isQueued);
+        String checked = names(sources, source -> !source.uncheckedBecause().isPresent());
         LOG.info(
                 "Qiao's starter is in use, {}: receipts over {}; in the transactions that begin here, work without a receipt is {} and hidden errors are {};"
-                        + " business keys are {}; {}",
+                        + " keep-alives are {}; business keys are {}; {}; {}",
                 Coordinator.address()
                         .map(address -> "with the coordinator at " + address)
                         .orElse("but no coordinator has answered yet"),
                 transports(),
                 properties.checked() ? "refused" : "reported",
                 properties.refuseHiddenErrors() ? "refused" : "reported",
+                properties.safeDefaults() ? "on" : "off",
                 properties.businessKey().isEmpty() ? "not set" : properties.businessKey(),
+                checked.isEmpty()
+                        ? "no data source is checked for lost updates"
+                        : "lost updates are " + (properties.safeDefaults() ? "refused" : "reported") + " in " + checked,
                 queued.isEmpty()
                         ? "no data source has the lock queue"
-                        : "lock queue of " + properties.lockWait().toMillis() + " ms for " + String.join(", ", queued));
+                        : "lock queue of " + properties.lockWait().toMillis() + " ms for " + queued);
+        if (breakerMayDropXid()) {
+            LOG.warn("Feign's calls leave their transaction if the circuit breaker runs them on its own threads, as"
+                    + " Resilience4j does by default. Set qiao.safe-defaults=true");
+        }
+        if (keepsConnectionsInView()) {
+            LOG.warn(
+                    "With JPA's open-in-view, a query before a global transaction makes the transaction's writes {}."
+                            + " Set spring.jpa.open-in-view=false",
+                    properties.safeDefaults() ? "fail" : "survive its rollback");
+        }
         if (hasDataSource()) {
             DataSources.warnIfNoneJoins();
         }
@@ -104,6 +122,21 @@ final class StartupCheck implements SmartInitializingSingleton {
                         .anyMatch(((ConfigurableApplicationContext) context).getBeanFactory()::containsSingleton);
     }
 
+    private static String names(List<Source> sources, Predicate<Source> test) {
+        return sources.stream().filter(test).map(Source::name).distinct().collect(Collectors.joining(", "));
+    }
+
+    /** Returns whether Feign has a circuit breaker to whose threads the starter does not carry the XID. */
+    private boolean breakerMayDropXid() {
+        return !properties.safeDefaults() && context.containsBean("circuitBreakerFeignTargeter");
+    }
+
+    /** Returns whether open-in-view can keep a connection that Seata's automatic proxy has handed out unwrapped. */
+    private boolean keepsConnectionsInView() {
+        return context.containsBean("openEntityManagerInViewInterceptor")
+                && context.containsBean("seataAutoDataSourceProxyCreator");
+    }
+
     private boolean isReactive() {
         return ClassUtils.getAllInterfacesAsSet(context).stream()
                 .anyMatch(type -> type.getSimpleName().equals("ReactiveWebApplicationContext"));
@@ -114,11 +147,17 @@ final class StartupCheck implements SmartInitializingSingleton {
         if (ClassUtils.isPresent("org.apache.dubbo.rpc.Filter", context.getClassLoader())) {
             names.add("Dubbo");
         }
-        if (context.containsBean("qiaoFeignCapability")) {
+        if (context.containsBean("qiaoFeignCapability") && !breakerMayDropXid()) {
             names.add("Feign");
         }
         if (context.containsBean("qiaoHttpClients")) {
-            names.add("Spring's HTTP clients");
+            names.add("RestTemplate");
+            if (ClassUtils.isPresent("org.springframework.web.client.RestClient", context.getClassLoader())) {
+                names.add("RestClient");
+            }
+        }
+        if (context.containsBean("qiaoWebClients") && properties.safeDefaults()) {
+            names.add("WebClient");
         }
         if (context.containsBean("qiaoReceiptFilter")) {
             names.add("servlets");

@@ -33,6 +33,17 @@ class QiaoPropertiesTest {
     }
 
     @Test
+    void theSafeDefaultsIncludeBothChecksUnlessOneIsTurnedOff() {
+        QiaoProperties properties =
+                withVariables(Map.of("QIAO_SAFEDEFAULTS", "true", "QIAO_REFUSEHIDDENERRORS", "false"));
+        assertThat(properties.checked()).isTrue();
+        assertThat(properties.refuseHiddenErrors()).isFalse();
+        assertThat(withVariables(Map.of("QIAO_SAFEDEFAULTS", "true")).refuseHiddenErrors())
+                .isTrue();
+        assertThat(withVariables(Map.of("QIAO_CHECKED", "true")).safeDefaults()).isFalse();
+    }
+
+    @Test
     void refusesAWaitThatSeatasClientWouldCutOff() {
         assertThatIllegalArgumentException()
                 .isThrownBy(withVariables(Map.of("QIAO_LOCKWAIT", "1m"))::lockWait)
@@ -45,7 +56,7 @@ class QiaoPropertiesTest {
                 new ObjectMapper().readTree(new File("src/main/resources/META-INF/spring-configuration-metadata.json"));
         assertThat(metadata.findValuesAsText("name"))
                 .containsExactlyInAnyOrderElementsOf(Arrays.stream(QiaoProperties.class.getDeclaredMethods())
-                        .filter(method -> Modifier.isPublic(method.getModifiers()))
+                        .filter(method -> method.getModifiers() == Modifier.PUBLIC)
                         .map(Method::getName)
                         .map(name -> "qiao." + name.replaceAll("[A-Z]", "-$0").toLowerCase(Locale.ROOT))
                         .toList());

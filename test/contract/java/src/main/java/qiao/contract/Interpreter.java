@@ -10,6 +10,8 @@ import java.io.OutputStream;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.Socket;
+import java.sql.ResultSet;
+import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.EnumSet;
 import java.util.List;
@@ -23,6 +25,7 @@ import org.apache.seata.core.exception.TransactionExceptionCode;
 import org.apache.seata.rm.datasource.exec.LockConflictException;
 import org.apache.seata.rm.datasource.exec.LockWaitTimeoutException;
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.stereotype.Component;
 
@@ -71,7 +74,8 @@ class Interpreter {
             text.add(cause.toString());
             if (cause instanceof Declined) {
                 kinds.add("declined");
-            } else if (cause instanceof LockConflictException || cause instanceof LockWaitTimeoutException) {
+            } else if (cause instanceof LockConflictException || cause instanceof LockWaitTimeoutException
+                    || cause instanceof ConcurrencyFailureException) {
                 kinds.add("conflict");
             } else if (cause.getClass().getSimpleName().equals("CommitRefusedException")) {
                 kinds.add("mismatch");
@@ -84,6 +88,14 @@ class Interpreter {
             }
         }
         return Map.of("error", text.toString(), "kinds", kinds);
+    }
+
+    /** Returns the first column of a row. Like the Go service, it fetches the other columns too. */
+    private static long firstColumn(ResultSet row, int index) throws SQLException {
+        for (int column = 2; column <= row.getMetaData().getColumnCount(); column++) {
+            row.getObject(column);
+        }
+        return row.getLong(1);
     }
 
     private class Session {
@@ -138,7 +150,7 @@ class Interpreter {
                     return Map.of("value", jdbc.update(command.sql(), command.args()));
                 }
                 case "query" -> {
-                    List<Long> values = jdbc.query(command.sql(), (row, index) -> row.getLong(1), command.args());
+                    List<Long> values = jdbc.query(command.sql(), Interpreter::firstColumn, command.args());
                     return Map.of("value", values.stream().mapToLong(Long::longValue).sum());
                 }
                 case "call" -> clients.call(command.url(), command.id());

@@ -11,4 +11,6 @@ interface Accounts {
     void debitByOwner(String owner);
 
     void lockAndDebit(long id);
+
+    void loadAndDebit(long id);
 }

@@ -1,6 +1,7 @@
 package qiao.stock;
 
 import org.springframework.core.NestedExceptionUtils;
+import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.http.ResponseEntity;
 import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.RestControllerAdvice;
@@ -10,6 +11,7 @@ import org.springframework.web.bind.annotation.RestControllerAdvice;
 class Failures {
     @ExceptionHandler
     ResponseEntity<String> failed(Exception e) {
-        return ResponseEntity.internalServerError().body(e + "; " + NestedExceptionUtils.getMostSpecificCause(e));
+        String kind = e instanceof ConcurrencyFailureException ? "a concurrency failure: " : "";
+        return ResponseEntity.internalServerError().body(kind + e + "; " + NestedExceptionUtils.getMostSpecificCause(e));
     }
 }

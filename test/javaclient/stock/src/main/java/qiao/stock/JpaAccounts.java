@@ -33,6 +33,11 @@ class JpaAccounts implements Accounts {
     public void lockAndDebit(long id) {
         repository.findLockedById(id).money--;
     }
+
+    @Override
+    public void loadAndDebit(long id) {
+        repository.findById(id).orElseThrow().money--;
+    }
 }
 
 interface AccountRepository extends JpaRepository<Account, Long> {

@@ -31,6 +31,11 @@ class MyBatisAccounts implements Accounts {
     public void lockAndDebit(long id) {
         mapper.setMoney(id, mapper.lock(id) - 1);
     }
+
+    @Override
+    public void loadAndDebit(long id) {
+        mapper.setMoney(id, mapper.load(id) - 1);
+    }
 }
 
 @Mapper
@@ -46,6 +51,9 @@ interface AccountMapper {
 
     @Select("SELECT money FROM account WHERE id = #{id} FOR UPDATE")
     long lock(long id);
+
+    @Select("SELECT money FROM account WHERE id = #{id}")
+    long load(long id);
 
     @Update("UPDATE account SET money = #{money} WHERE id = #{id}")
     void setMoney(long id, long money);

@@ -24,6 +24,7 @@ class Orders {
             case "transactional" -> accounts.debit(id);
             case "by-owner" -> accounts.debitByOwner("owner" + id);
             case "for-update" -> accounts.lockAndDebit(id);
+            case "load-and-save" -> accounts.loadAndDebit(id);
             default -> throw new IllegalArgumentException(style);
         }
         Thread.sleep(millis);

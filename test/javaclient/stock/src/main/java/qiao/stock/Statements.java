@@ -5,6 +5,7 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
@@ -29,12 +30,15 @@ class Statements {
     @PostMapping("/statements")
     public List<String> run(@RequestBody List<Step> steps) throws SQLException {
         List<String> results = new ArrayList<>();
+        Savepoint savepoint = null;
         try (Connection connection = pool.getConnection()) {
             for (Step step : steps) {
                 switch (step.sql()) {
                     case "BEGIN" -> connection.setAutoCommit(false);
                     case "COMMIT" -> connection.commit();
                     case "ROLLBACK" -> connection.rollback();
+                    case "SAVEPOINT" -> savepoint = connection.setSavepoint();
+                    case "ROLLBACK TO SAVEPOINT" -> connection.rollback(savepoint);
                     default -> results.add(execute(connection, step));
                 }
             }
@@ -73,6 +77,12 @@ class Statements {
             return String.valueOf(statement.getUpdateCount());
         }
         ResultSet rows = statement.getResultSet();
-        return rows.next() ? rows.getString(1) : "";
+        List<String> values = new ArrayList<>();
+        while (rows.next()) { // fetch every column, as an ORM does
+            for (int i = 1; i <= rows.getMetaData().getColumnCount(); i++) {
+                values.add(rows.getString(i));
+            }
+        }
+        return values.isEmpty() ? "" : values.get(0);
     }
 }

@@ -27,6 +27,9 @@ public final class Incoming {
     private static final AtomicBoolean WARNED = new AtomicBoolean();
     private static final String SETTLES = "SETTLES";
 
+    /** The default timeout of Seata's transactions. */
+    private static final long MAX_TASK_WAIT_MILLIS = 60_000;
+
     private final Scope scope;
 
     /** Thrown when a call of a checked transaction has lost its XID. The call must not be handled. */
@@ -74,6 +77,7 @@ public final class Incoming {
                 served.millis("deadline", Caller.NEVER),
                 served.checked());
         Scope scope = Scope.ofHandler(served, caller);
+        scope.setEndpoint(() -> name);
         Scopes.open(scope);
         return new Incoming(scope);
     }
@@ -97,6 +101,11 @@ public final class Incoming {
         }
     }
 
+    /** Names the handler in a way that all of its requests share. The default is the name that began the call. */
+    public void setEndpoint(Supplier<String> endpoint) {
+        scope.setEndpoint(endpoint);
+    }
+
     /** Binds the handler's scope and caller to the current thread, until the result is closed. */
     public Binding bind() {
         Binding scopeBinding = Scopes.bind(scope);
@@ -110,7 +119,10 @@ public final class Incoming {
 
     /** Returns the receipt for a reply that begins while the scope is open, if the caller uses receipts. */
     public Optional<String> provisionalReceipt(boolean returned) {
-        return reply(() -> scope.provisionalReceipt(returned));
+        Optional<Throwable> failure = returned ? awaitTasks() : scope.tasks().failure();
+        return failure.isPresent()
+                ? receiptOfFailure(failure.get().getClass())
+                : reply(() -> scope.provisionalReceipt(returned));
     }
 
     /**
@@ -123,8 +135,14 @@ public final class Incoming {
 
     /** Closes the scope before the reply has begun, and returns the final receipt if the caller uses receipts. */
     public Optional<String> end() {
+        Optional<Throwable> failure = awaitTasks();
         Scopes.close(scope);
-        return reply(scope::receipt);
+        return failure.isPresent() ? receiptOfFailure(failure.get().getClass()) : reply(scope::receipt);
+    }
+
+    /** Waits for the handler's work on other threads. An exception there counts as the handler's own. */
+    private Optional<Throwable> awaitTasks() {
+        return scope.tasks().await(MAX_TASK_WAIT_MILLIS);
     }
 
     private Optional<String> reply(Supplier<Receipt> receipt) {
@@ -136,7 +154,8 @@ public final class Incoming {
      * Closes the scope after the reply has begun. The provisional receipt has already been sent, so this method sends
      * the coordinator revocations for the parts that are no longer valid.
      */
-    public void endAfterReply(boolean failed) {
+    public void endAfterReply(boolean handlerFailed) {
+        boolean failed = awaitTasks().isPresent() || handlerFailed;
         Scopes.close(scope);
         scope.caller().answered();
         scope.revocations(failed).forEach((key, except) -> {

@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring.http;
 
+import io.github.qiaotx.spring.QiaoProperties;
 import io.github.qiaotx.spring.SupportedSeata;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -10,6 +11,7 @@ import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.ImportSelector;
+import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotationMetadata;
 import org.springframework.util.ClassUtils;
 
@@ -30,6 +32,24 @@ public class HttpAutoConfiguration {
         @Bean
         ReceiptCapability qiaoFeignCapability() {
             return new ReceiptCapability();
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = CircuitBreakers.FACTORY)
+    static class Breakers {
+        @Bean
+        static BeanPostProcessor qiaoCircuitBreakers(Environment environment) {
+            return new CircuitBreakers(QiaoProperties.of(environment).safeDefaults());
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = "org.springframework.web.reactive.function.client.WebClient")
+    static class Reactive {
+        @Bean
+        static BeanPostProcessor qiaoWebClients(Environment environment) {
+            return new WebClients(QiaoProperties.of(environment).safeDefaults());
         }
     }
 

@@ -1,6 +1,6 @@
 package io.github.qiaotx.spring.lock;
 
 /** A call to the pool or to Seata, whose exceptions reach the application unchanged. */
-interface Action<T> {
+public interface Action<T> {
     T run() throws Throwable;
 }

@@ -1,11 +1,11 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.support.Lru;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.IdentityHashMap;
-import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -62,12 +62,7 @@ final class ConnectionGate {
     private final List<Thread> arrivals = new ArrayList<>();
     private final IdentityHashMap<Connection, String> xidByConnection = new IdentityHashMap<>();
     private final List<Wait> waits = new ArrayList<>();
-    private final Map<String, String> xidByRow = new LinkedHashMap<String, String>(16, 0.75f, true) {
-        @Override
-        protected boolean removeEldestEntry(Map.Entry<String, String> eldest) {
-            return size() > REMEMBERED_ROWS;
-        }
-    };
+    private final Map<String, String> xidByRow = new Lru<>(REMEMBERED_ROWS);
     private boolean rationed;
 
     ConnectionGate(IntSupplier poolSize) {

@@ -2,8 +2,10 @@ package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.Exchange;
+import io.github.qiaotx.spring.seata.RequestKeys;
 import io.github.qiaotx.spring.seata.SeataPackage;
 import io.github.qiaotx.spring.support.Background;
+import io.github.qiaotx.spring.support.Stack;
 import io.github.qiaotx.spring.support.Statistics;
 import io.github.qiaotx.spring.support.Texts;
 import java.util.Arrays;
@@ -22,7 +24,7 @@ import org.springframework.core.NestedExceptionUtils;
  * The client of the coordinator's lock queue. It sends the requests Reserve and Release, which
  * {@code protocol/EXTENSIONS.md} specifies. Each row is identified by a separate lock key, such as {@code stock:1}.
  */
-final class LockQueue {
+public final class LockQueue {
     /** The head map key whose value is the {@link Holder}'s name. */
     static final String HOLDER = "qiao-reserve";
 
@@ -40,6 +42,9 @@ final class LockQueue {
         final String resource;
         final String name;
 
+        /** The XID of the transaction that has caused the last refusal, or null. */
+        volatile String blocker;
+
         Holder(String xid, String resource, String name) {
             this.xid = xid;
             this.resource = resource;
@@ -53,12 +58,12 @@ final class LockQueue {
     private final AtomicLong nextWarning = new AtomicLong(System.nanoTime());
     private final long maxWait;
 
-    LockQueue(long maxWaitMillis) {
+    public LockQueue(long maxWaitMillis) {
         this.maxWait = maxWaitMillis;
     }
 
     /** Returns {@code qiao.lock-wait} in milliseconds. */
-    long maxWait() {
+    public long maxWait() {
         return maxWait;
     }
 
@@ -67,12 +72,10 @@ final class LockQueue {
      * {@code getPlainConnection}, and must not wait for global locks then. This reads the stack, so it is slow.
      */
     boolean isCalledBySeata() {
-        String executors = SeataPackage.NAME + ".rm.datasource.exec.";
-        return Arrays.stream(new Throwable().getStackTrace())
-                .anyMatch(frame -> frame.getClassName().startsWith(executors));
+        return Stack.hasClass(SeataPackage.NAME + ".rm.datasource.exec.");
     }
 
-    boolean available() {
+    public boolean available() {
         return Coordinator.supports("reserve");
     }
 
@@ -85,7 +88,7 @@ final class LockQueue {
         GlobalLockQueryRequest request = request(holder);
         request.setLockKey(String.join(";", rows));
         request.setApplicationData(holdsLocks ? "{" + EXPLICIT_TRANSACTION + "}" : null);
-        return send(request, HOLDER, holder.name, "qiao-wait", String.valueOf(waitMillis));
+        return send(holder, request, HOLDER, holder.name, "qiao-wait", String.valueOf(waitMillis));
     }
 
     /** Calls {@link #reserve} for rows that are known to be taken, and records the wait in the metrics. */
@@ -121,7 +124,13 @@ final class LockQueue {
 
     /** Releases all rows that the holder has reserved, without waiting for the response. */
     void release(Holder holder) {
-        Background.THREADS.execute(() -> send(request(holder), "qiao-release", "holder", HOLDER, holder.name));
+        Background.THREADS.execute(() -> send(holder, request(holder), "qiao-release", "holder", HOLDER, holder.name));
+    }
+
+    /** Tells the coordinator that this process has refused a write, so that a Go initiator retries its transaction. */
+    public static void reportConflict(String xid, String cause) {
+        Holder nobody = new Holder(xid, "", RequestKeys.next(null));
+        send(nobody, request(nobody), "qiao-release", "holder", HOLDER, nobody.name, "qiao-conflict", cause);
     }
 
     private static GlobalLockQueryRequest request(Holder holder) {
@@ -131,9 +140,10 @@ final class LockQueue {
         return request;
     }
 
-    private static boolean send(GlobalLockQueryRequest request, String... head) {
+    private static boolean send(Holder holder, GlobalLockQueryRequest request, String... head) {
         try (Exchange exchange = Exchange.open(GlobalLockQueryRequest.class, head)) {
             Object answer = RmNettyRemotingClient.getInstance().sendSyncRequest(request);
+            holder.blocker = exchange.answer().get("qiao-holder");
             return answer instanceof GlobalLockQueryResponse && ((GlobalLockQueryResponse) answer).isLockable();
         } catch (TimeoutException | RuntimeException e) {
             if (NestedExceptionUtils.getMostSpecificCause(e) instanceof InterruptedException) {

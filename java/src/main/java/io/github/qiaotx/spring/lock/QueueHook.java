@@ -3,7 +3,6 @@ package io.github.qiaotx.spring.lock;
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.RequestKeys;
 import org.apache.seata.core.exception.TransactionExceptionCode;
-import org.apache.seata.core.protocol.RegisterRMRequest;
 import org.apache.seata.core.protocol.ResultCode;
 import org.apache.seata.core.protocol.RpcMessage;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
@@ -12,8 +11,8 @@ import org.apache.seata.core.protocol.transaction.GlobalLockQueryResponse;
 import org.apache.seata.core.rpc.hook.RpcHook;
 
 /**
- * Connects the lock queue to the requests that Seata's client sends by itself. It adds the queue to data sources when
- * they register, gives a branch's registration the name of its {@link Reservation}, and passes the response on to that
+ * Connects the lock queue to the requests that Seata's client sends by itself. It gives a branch's
+ * registration the name of its {@link Reservation}, and passes the response on to that
  * reservation. Seata loads this hook through its service loader, and calls it on the thread that sends the request.
  */
 public final class QueueHook implements RpcHook {
@@ -23,9 +22,7 @@ public final class QueueHook implements RpcHook {
             return;
         }
         Object body = request.getBody();
-        if (body instanceof RegisterRMRequest) {
-            DataSources.addNew();
-        } else if (body.getClass() == BranchRegisterRequest.class && Coordinator.serves(address)) {
+        if (body.getClass() == BranchRegisterRequest.class && Coordinator.serves(address)) {
             Reservation.of((BranchRegisterRequest) body)
                     .flatMap(Reservation::takeRequestKey)
                     .ifPresent(key -> request.putHead(RequestKeys.HEAD, key));

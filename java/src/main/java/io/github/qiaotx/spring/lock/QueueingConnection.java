@@ -2,6 +2,7 @@ package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.call.Delays;
 import io.github.qiaotx.spring.lock.Checkout.Handle;
+import io.github.qiaotx.spring.lock.WaitPolicy.Inspection;
 import io.github.qiaotx.spring.support.Proxies;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
@@ -14,6 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Predicate;
 import java.util.regex.Pattern;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
@@ -27,7 +29,7 @@ import org.slf4j.LoggerFactory;
  * <p>That also covers {@code UPDATE} and {@code DELETE}, because Seata first reads their before image with a
  * {@code SELECT … FOR UPDATE}.
  */
-final class QueueingConnection {
+final class QueueingConnection implements RowQueue {
     private static final Logger LOG = LoggerFactory.getLogger(QueueingConnection.class);
     private static final Pattern QUERY = Pattern.compile("\\s*SELECT\\b", Pattern.CASE_INSENSITIVE);
 
@@ -46,8 +48,10 @@ final class QueueingConnection {
 
     private List<Object> previousValues;
 
-    private QueueingConnection(
-            Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate, Backlog backlog) {
+    /** The policy for the statement that is running. */
+    private WaitPolicy policy = WaitPolicy.ALWAYS;
+
+    QueueingConnection(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate, Backlog backlog) {
         this.checkout = checkout;
         this.finder = finder;
         this.gate = gate;
@@ -55,8 +59,30 @@ final class QueueingConnection {
         this.reservation = new Reservation(queue, finder.resource());
     }
 
-    static Connection wrap(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate, Backlog backlog) {
-        return new QueueingConnection(checkout, queue, finder, gate, backlog).proxy;
+    @Override
+    public Connection connection() {
+        return proxy;
+    }
+
+    @Override
+    public boolean takeTurn(String row) throws Throwable {
+        String xid = RootContext.getXID();
+        Set<String> rows = Collections.singleton(row);
+        if (!reservation.queues(xid) || !reservation.takeTurn(xid, rows, holdsLocks, waiter)) {
+            return false;
+        }
+        gate.granted(xid, rows);
+        return true;
+    }
+
+    @Override
+    public Object run(WaitPolicy policy, Action<Object> query) throws Throwable {
+        this.policy = policy;
+        try {
+            return query.run();
+        } finally {
+            this.policy = WaitPolicy.ALWAYS;
+        }
     }
 
     private Object onConnection(Object self, Method method, Object[] arguments) throws Throwable {
@@ -155,8 +181,48 @@ final class QueueingConnection {
             return;
         }
         Set<String> rows = findRows(xid, query, values);
-        if (!rows.isEmpty() && reservation.add(xid, rows, holdsLocks, waiter)) {
+        if (rows.isEmpty() || policy.hasTurn(rows)) {
+            return;
+        }
+        Predicate<String> mayWait = holder -> policy.admit(new TakenRows(xid, query, values, rows, holder));
+        if (reservation.add(xid, rows, holdsLocks, waiter, mayWait)) {
             gate.granted(xid, rows);
+        }
+    }
+
+    private final class TakenRows implements WaitPolicy.Conflict {
+        private final String xid;
+        private final LockingStatement query;
+        private final List<Object> values;
+        private final Set<String> rows;
+        private final String holder;
+
+        TakenRows(String xid, LockingStatement query, List<Object> values, Set<String> rows, String holder) {
+            this.xid = xid;
+            this.query = query;
+            this.values = values;
+            this.rows = rows;
+            this.holder = holder;
+        }
+
+        @Override
+        public Set<String> rows() {
+            return rows;
+        }
+
+        @Override
+        public String holder() {
+            return holder;
+        }
+
+        @Override
+        public <T> Optional<T> inspect(Inspection<T> inspection) {
+            try {
+                return finder.lookUp(xid, query, values, Collections.singletonList("*"), inspection);
+            } catch (RuntimeException e) {
+                LOG.debug("The locked rows of table {} could not be inspected", query.table(), e);
+                return Optional.empty();
+            }
         }
     }
 

@@ -11,6 +11,7 @@ import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Predicate;
 import org.apache.seata.core.context.GlobalLockConfigHolder;
 import org.apache.seata.core.model.GlobalLockConfig;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
@@ -33,6 +34,9 @@ final class Reservation {
 
     /** A statement may wait in the {@link Backlog} for up to this many times {@code qiao.lock-wait}. */
     private static final int BACKLOG_FACTOR = 10;
+
+    /** Marks the holder of a query's reservation, which the coordinator may revoke to resolve a deadlock. */
+    private static final String READ_PREFIX = "read:";
 
     /**
      * The reservations in which the current thread has requested rows. {@link #of} searches them, because Seata's hook
@@ -107,8 +111,10 @@ final class Reservation {
      * branch's registration chooses the victim.
      *
      * @param holdsLocks whether the local transaction has locks in the database
+     * @param mayWait is asked, with the XID of the rows' holder, if the rows are taken
      */
-    boolean add(String xid, Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
+    boolean add(String xid, Set<String> rows, boolean holdsLocks, RowWaiter waiter, Predicate<String> mayWait)
+            throws Throwable {
         if (granted.containsAll(rows)) {
             return true;
         }
@@ -119,7 +125,8 @@ final class Reservation {
         }
         requested.addAll(rows);
         // The first attempt does not wait, so that uncontended statements need no coordination with the pool.
-        if (queue.reserve(holder, rows, 0, holdsLocks) || await(rows, holdsLocks, waiter)) {
+        if (queue.reserve(holder, rows, 0, holdsLocks)
+                || (queue.isCalledBySeata() && mayWait.test(holder.blocker) && await(rows, holdsLocks, waiter))) {
             granted.addAll(rows);
             return true;
         }
@@ -127,23 +134,35 @@ final class Reservation {
         return false;
     }
 
-    private boolean await(Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
-        if (!queue.isCalledBySeata()) {
-            return false;
+    /** Reserves rows for a query, apart from the rows of the local transaction. See {@link RowQueue#takeTurn}. */
+    boolean takeTurn(String xid, Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
+        Holder reader = new Holder(xid, resource, READ_PREFIX + RequestKeys.next(null));
+        boolean granted = queue.reserve(reader, rows, 0, holdsLocks)
+                || (queue.isCalledBySeata() && waitAs(reader, rows, holdsLocks, waiter) == WaitResult.GRANTED);
+        if (!granted) {
+            queue.release(reader); // a request that has timed out here may still be in the queue
         }
-        Caller caller = Delays.callerOf(xid);
-        Holder waiting = holder;
+        return granted;
+    }
+
+    private WaitResult waitAs(Holder waiting, Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
+        Caller caller = Delays.callerOf(waiting.xid);
         long start = System.nanoTime();
         WaitResult result = waiter.await(
                 rows,
                 Math.min(caller.timeToQueue(), BACKLOG_FACTOR * queue.maxWait()),
                 limit -> queue.await(waiting, rows, Math.min(limit, caller.timeToQueue()), holdsLocks),
                 () -> queue.release(waiting));
-        Delays.recordSince(xid, start);
+        Delays.recordSince(waiting.xid, start);
+        return result;
+    }
+
+    private boolean await(Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
+        WaitResult result = waitAs(holder, rows, holdsLocks, waiter);
         if (result == WaitResult.CUT_SHORT) {
             limitPolling(0);
         } else if (result == WaitResult.REFUSED) {
-            limitPolling(caller.timeToReply() / 2);
+            limitPolling(Delays.callerOf(xid).timeToReply() / 2);
         }
         return result == WaitResult.GRANTED;
     }

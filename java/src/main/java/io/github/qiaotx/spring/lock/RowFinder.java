@@ -2,6 +2,7 @@ package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.call.Delays;
 import io.github.qiaotx.spring.lock.LockingStatement.Operand;
+import io.github.qiaotx.spring.lock.WaitPolicy.Inspection;
 import io.github.qiaotx.spring.support.Background;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
@@ -76,11 +77,8 @@ final class RowFinder {
     Set<String> find(Connection connection, String xid, LockingStatement statement, List<Object> values) {
         Table table = Table.of(connection, statement.table(), dbType, resource);
         Set<String> rows = named(table, statement, values);
-        if (rows.isEmpty() && statement.isRepeatable()) {
-            long limit = Math.min(
-                    TimeUnit.SECONDS.toMillis(LOOKUP_SECONDS),
-                    Delays.callerOf(xid).timeToQueue());
-            rows = gate.awaitLookup(xid, () -> briefly(limit, () -> lookUp(table, statement, values)))
+        if (rows.isEmpty()) {
+            rows = lookUp(xid, statement, values, table.escapedPrimaryKey(dbType), (side, keys) -> table.lockKeys(keys))
                     .orElse(rows);
         }
         return rows.size() <= MAX_ROWS ? rows : Collections.emptySet();
@@ -109,19 +107,29 @@ final class RowFinder {
     }
 
     /**
-     * Reads the rows' primary keys on a second connection from the pool. On the statement's own connection, the query
-     * could start the REPEATABLE READ snapshot before the wait, and its failure would abort a PostgreSQL transaction.
+     * Reads columns of the statement's rows on a second connection from the pool. On the statement's own connection,
+     * the query could start the REPEATABLE READ snapshot before the wait, and its failure would abort a PostgreSQL
+     * transaction. The result is empty if the condition has side effects, or if no connection can become free.
      */
-    private Set<String> lookUp(Table table, LockingStatement statement, List<Object> values) throws SQLException {
-        String sql = statement.query(table.escapedPrimaryKey(dbType));
+    <T> Optional<T> lookUp(
+            String xid, LockingStatement statement, List<Object> values, List<String> columns, Inspection<T> reader) {
+        if (!statement.isRepeatable()) {
+            return Optional.empty();
+        }
+        long limit = Math.min(
+                TimeUnit.SECONDS.toMillis(LOOKUP_SECONDS), Delays.callerOf(xid).timeToQueue());
+        return gate.awaitLookup(xid, () -> briefly(limit, () -> read(statement.query(columns), values, reader)));
+    }
+
+    private <T> T read(String sql, List<Object> values, Inspection<T> reader) throws SQLException {
         try (Connection side = pool.getConnection();
                 PreparedStatement query = side.prepareStatement(sql)) {
             for (int i = 0; i < values.size(); i++) {
                 query.setObject(i + 1, values.get(i) instanceof Null ? null : values.get(i));
             }
             query.setQueryTimeout(LOOKUP_SECONDS);
-            try (ResultSet keys = query.executeQuery()) {
-                return table.lockKeys(keys);
+            try (ResultSet rows = query.executeQuery()) {
+                return reader.apply(side, rows);
             }
         }
     }
@@ -130,13 +138,13 @@ final class RowFinder {
      * Runs a lookup on another thread, with a timeout. The pool may have no free connection until the statement's own
      * transaction ends, and {@code getConnection} takes no timeout.
      */
-    private static Set<String> briefly(long limitMillis, Callable<Set<String>> lookup) {
-        Future<Set<String>> rows = Background.THREADS.submit(lookup);
+    private static <T> T briefly(long limitMillis, Callable<T> lookup) {
+        Future<T> rows = Background.THREADS.submit(lookup);
         try {
             return rows.get(limitMillis, TimeUnit.MILLISECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            return Collections.emptySet();
+            throw new IllegalStateException("the lookup of the rows was interrupted", e);
         } catch (ExecutionException | TimeoutException e) {
             throw new IllegalStateException("the rows could not be looked up", e);
         } finally {

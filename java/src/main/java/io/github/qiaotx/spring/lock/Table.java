@@ -4,15 +4,19 @@ import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.Types;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.stream.Collectors;
 import org.apache.seata.rm.datasource.sql.struct.TableMetaCacheFactory;
 import org.apache.seata.rm.datasource.sql.struct.TableRecords;
+import org.springframework.core.ResolvableType;
 import org.springframework.util.ReflectionUtils;
 
 /** Wraps Seata's metadata of a table. It uses reflection, because Seata 1.7 moved the metadata classes. */
-final class Table {
+public final class Table {
     private static final Method GET_CACHE = method(TableMetaCacheFactory.class, "getTableMetaCache", String.class);
     private static final Method GET_TABLE =
             method(GET_CACHE.getReturnType(), "getTableMeta", Connection.class, String.class, String.class);
@@ -22,6 +26,12 @@ final class Table {
     private static final Method ESCAPED_KEY = method(META, "getEscapePkNameList", String.class);
     private static final Method COLUMN = method(META, "getColumnMeta", String.class);
     private static final Method COLUMN_TYPE = method(COLUMN.getReturnType(), "getDataType");
+    private static final Method COLUMN_NAME = method(COLUMN.getReturnType(), "getColumnName");
+    private static final Method INDEXES = method(META, "getAllIndexes");
+    private static final Class<?> INDEX =
+            ResolvableType.forMethodReturnType(INDEXES).getGeneric(1).toClass();
+    private static final Method INDEX_NOT_UNIQUE = method(INDEX, "isNonUnique");
+    private static final Method INDEX_COLUMNS = method(INDEX, "getValues");
     private static final Method READ_RECORDS = method(TableRecords.class, "buildRecords", META, ResultSet.class);
 
     private final Object meta;
@@ -31,23 +41,38 @@ final class Table {
     }
 
     /** Takes a table from Seata's cache. Seata has loaded it by the time that it runs a locking query. */
-    static Table of(Connection connection, String name, String dbType, String resource) {
+    public static Table of(Connection connection, String name, String dbType, String resource) {
         return new Table(invoke(GET_TABLE, invoke(GET_CACHE, null, dbType), connection, name, resource));
     }
 
     /** Returns the table's name as it appears in lock keys. */
-    String name() {
+    public String name() {
         return (String) invoke(NAME, meta);
     }
 
     @SuppressWarnings("unchecked")
-    List<String> primaryKey() {
+    public List<String> primaryKey() {
         return (List<String>) invoke(KEY, meta);
     }
 
     @SuppressWarnings("unchecked")
     List<String> escapedPrimaryKey(String dbType) {
         return (List<String>) invoke(ESCAPED_KEY, meta, dbType);
+    }
+
+    /** Returns the columns of each unique index. */
+    public List<List<String>> uniqueKeys() {
+        List<List<String>> keys = new ArrayList<>();
+        for (Object index : ((Map<?, ?>) invoke(INDEXES, meta)).values()) {
+            List<?> columns = (List<?>) invoke(INDEX_COLUMNS, index);
+            // The column of an index on an expression is null.
+            if (!(boolean) invoke(INDEX_NOT_UNIQUE, index) && !columns.contains(null)) {
+                keys.add(columns.stream()
+                        .map(column -> (String) invoke(COLUMN_NAME, column))
+                        .collect(Collectors.toList()));
+            }
+        }
+        return keys;
     }
 
     boolean isInteger(String column) {

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
 /**
@@ -34,6 +35,7 @@ public final class Scope {
     private final boolean initiator;
     private final long id;
     private final Caller caller;
+    private final Tasks tasks = new Tasks();
     private final Set<String> confirmedKeys = new HashSet<>();
     private final List<OutgoingCall> calls = new ArrayList<>();
 
@@ -43,6 +45,7 @@ public final class Scope {
     /** The prefix of the paths of future calls. */
     private String prefix;
 
+    private volatile Supplier<String> endpoint = () -> "";
     private boolean marked;
     private boolean replyHasBegun;
 
@@ -77,6 +80,20 @@ public final class Scope {
     /** Returns the caller of the request in which the scope runs. */
     public Caller caller() {
         return caller;
+    }
+
+    public Tasks tasks() {
+        return tasks;
+    }
+
+    /** Returns the name of the code that the scope runs, such as {@code POST /orders/{id}} or the name of a method. */
+    public String endpoint() {
+        return endpoint.get();
+    }
+
+    /** Sets the source of the endpoint's name. It is asked later, because a filter runs before a request is routed. */
+    public void setEndpoint(Supplier<String> endpoint) {
+        this.endpoint = endpoint;
     }
 
     /**

@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Collectors;
 import org.apache.seata.core.rpc.netty.ChannelUtil;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -32,7 +33,11 @@ public final class Coordinator {
         final String address;
         final List<String> capabilities;
 
-        Node(String address, List<String> capabilities) {
+        /** Whether the connection belongs to Seata's transaction manager, and not to its resource manager. */
+        final boolean forInitiator;
+
+        Node(String address, List<String> capabilities, boolean forInitiator) {
+            this.forInitiator = forInitiator;
             this.address = address;
             this.capabilities = capabilities;
         }
@@ -65,6 +70,21 @@ public final class Coordinator {
             RequestMerging.turnOff();
         }
         return inUse;
+    }
+
+    /** Returns whether the starter is in use, like {@link #prepareClient}, for code that sends nothing. */
+    public static boolean isInUse() {
+        return inUse;
+    }
+
+    /** Returns the transaction manager's connections to the nodes that support the starter, unless they are clogged. */
+    static List<Channel> initiatorChannels() {
+        return NODES.entrySet().stream()
+                .filter(entry ->
+                        entry.getValue().forInitiator && entry.getValue().supports(REQUIRED))
+                .map(Map.Entry::getKey)
+                .filter(channel -> channel.isActive() && channel.isWritable())
+                .collect(Collectors.toList());
     }
 
     /** Returns the address of a connected node. */
@@ -114,9 +134,9 @@ public final class Coordinator {
     }
 
     /** Records a node's capabilities from its response to the registration of a connection. */
-    static void welcome(Channel channel, Map<String, String> head) {
+    static void welcome(Channel channel, Map<String, String> head, boolean forInitiator) {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
-        Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list));
+        Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list), forInitiator);
         NODES.put(channel, node);
         if (node.supports(REQUIRED) && RequestMerging.turnOff()) {
             inUse = true;

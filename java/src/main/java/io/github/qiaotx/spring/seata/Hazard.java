@@ -22,7 +22,9 @@ public enum Hazard {
     ORPHAN_BRANCH,
     LATE_WRITE,
     UNCHECKED_COMMIT,
-    HIDDEN_ERROR,
+    HIDDEN_ERROR("hidden-errors"),
+    LOST_UPDATE("write-warnings"),
+    OUTSIDE_TRANSACTION("write-warnings"),
     REFUSED_COMMIT;
 
     private static final Logger LOG = LoggerFactory.getLogger(Hazard.class);
@@ -54,6 +56,17 @@ public enum Hazard {
         }
     }
 
+    /** The capability of the nodes that know this kind. An older node would raise an alert for it. */
+    private final String capability;
+
+    Hazard() {
+        this(Coordinator.REQUIRED);
+    }
+
+    Hazard(String capability) {
+        this.capability = capability;
+    }
+
     /** Returns the hazard's name in logs and metrics, such as {@code lost-xid}. */
     public String kind() {
         return name().toLowerCase(Locale.ROOT).replace('_', '-');
@@ -73,7 +86,7 @@ public enum Hazard {
         return TOTALS.computeIfAbsent(this, unused -> new LongAdder());
     }
 
-    /** Counts and logs a hazard, and sends it to the coordinator in the background. */
+    /** Counts and logs a hazard, and sends it to the coordinator in the background. The XID may be empty. */
     @SuppressWarnings("FutureReturnValueIgnored") // send logs its own failure
     public void report(String xid, String cause) {
         count();
@@ -91,7 +104,7 @@ public enum Hazard {
             Background.after(SEND_DELAY_MILLIS, this::send);
         }
         if (number <= MAX_LOGGED) {
-            LOG.warn("Hazard {} in transaction {}: {}", kind(), xid, cause);
+            LOG.warn("Hazard {}{}: {}", kind(), xid.isEmpty() ? "" : " in transaction " + xid, cause);
         }
     }
 
@@ -100,8 +113,8 @@ public enum Hazard {
         synchronized (UNSENT) {
             reports = UNSENT.remove(this);
         }
-        if (this == HIDDEN_ERROR && !Coordinator.supports("hidden-errors")) {
-            return; // an older node would raise an alert for a kind that it does not know
+        if (!capability.equals(Coordinator.REQUIRED) && !Coordinator.supports(capability)) {
+            return;
         }
         try {
             for (Report report : reports) {

@@ -38,9 +38,15 @@ public final class HeadMapHook implements RpcHook {
 
     @Override
     public void doAfterResponse(String address, RpcMessage request, Object response) {
-        if (response instanceof BranchRegisterResponse
-                && ((BranchRegisterResponse) response).getResultCode() == ResultCode.Success) {
-            Scopes.current(((BranchRegisterRequest) request.getBody()).getXid()).ifPresent(Scope::markStarted);
+        if (!(response instanceof BranchRegisterResponse)) {
+            return;
+        }
+        BranchRegisterResponse answer = (BranchRegisterResponse) response;
+        String xid = ((BranchRegisterRequest) request.getBody()).getXid();
+        if (answer.getResultCode() == ResultCode.Success) {
+            Scopes.current(xid).ifPresent(Scope::markStarted);
+        } else {
+            KeepAlives.silence(xid).ifPresent(cause -> answer.setMsg(answer.getMsg() + "; " + cause));
         }
     }
 

@@ -9,6 +9,7 @@ import org.apache.seata.core.protocol.MessageFuture;
 import org.apache.seata.core.protocol.RpcMessage;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
 import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
+import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
 import org.apache.seata.core.rpc.processor.RemotingProcessor;
 
 /**
@@ -29,7 +30,7 @@ final class HeadMapReader implements RemotingProcessor {
                 && ((AbstractIdentifyResponse) answer.getBody()).isIdentified();
         if (accepted && context.pipeline().get(Observer.class) == null) {
             context.pipeline().addBefore(context.name(), null, new Observer());
-            Coordinator.welcome(context.channel(), answer.getHeadMap());
+            Coordinator.welcome(context.channel(), answer.getHeadMap(), client instanceof TmNettyRemotingClient);
         }
         MessageFuture waiting = client.getFutures().remove(answer.getId());
         if (waiting != null) { // Seata does not wait when it registers an additional resource

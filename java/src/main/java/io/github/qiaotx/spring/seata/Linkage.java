@@ -58,7 +58,7 @@ public final class Linkage {
         // These classes reach Seata by reflection, and look their members up when they are initialized.
         Class.forName("io.github.qiaotx.spring.seata.RequestMerging", true, loader);
         Class.forName("io.github.qiaotx.spring.lock.Table", true, loader);
-        Class.forName("io.github.qiaotx.spring.lock.TargetPools", true, loader);
+        Class.forName("io.github.qiaotx.spring.datasource.TargetPools", true, loader);
     }
 
     private void check(ClassReader file) throws ReflectiveOperationException {

@@ -28,6 +28,9 @@ import org.springframework.web.filter.OncePerRequestFilter;
  * buffers or delays the reply.
  */
 final class ReceiptFilter extends OncePerRequestFilter {
+    /** The attribute in which Spring MVC stores the matching path pattern. The application may lack Spring MVC. */
+    private static final String ROUTE = "org.springframework.web.servlet.HandlerMapping.bestMatchingPattern";
+
     @Override
     protected boolean shouldNotFilter(HttpServletRequest request) {
         return !Coordinator.prepareClient();
@@ -40,7 +43,9 @@ final class ReceiptFilter extends OncePerRequestFilter {
         String xid = request.getHeader(ThreadXid.HEADER);
         String name = request.getMethod() + " " + request.getRequestURI();
         if (StringUtils.hasText(xid)) {
-            serve(request, new Reply(request, response, Incoming.begin(name, xid, calls, Caller.UNKNOWN)), chain);
+            Incoming incoming = Incoming.begin(name, xid, calls, Caller.UNKNOWN);
+            incoming.setEndpoint(() -> endpoint(request, name));
+            serve(request, new Reply(request, response, incoming), chain);
             return;
         }
         try {
@@ -52,6 +57,16 @@ final class ReceiptFilter extends OncePerRequestFilter {
             return;
         }
         chain.doFilter(request, response);
+    }
+
+    /** Returns the request's route, such as {@code POST /orders/{id}}, or else its name. */
+    private static String endpoint(HttpServletRequest request, String name) {
+        try {
+            Object route = request.getAttribute(ROUTE);
+            return route == null ? name : request.getMethod() + " " + route;
+        } catch (RuntimeException recycled) { // another thread has outlived the request
+            return name;
+        }
     }
 
     private static void serve(HttpServletRequest request, Reply reply, FilterChain chain)

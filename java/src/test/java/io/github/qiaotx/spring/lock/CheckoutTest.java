@@ -69,7 +69,8 @@ class CheckoutTest {
         ConnectionGate gate = new ConnectionGate(() -> 1);
         RowFinder finder = spy(new RowFinder(null, "mysql", "db", gate));
         doReturn(Set.of("stock:1")).when(finder).find(any(), any(), any(), any());
-        connection = QueueingConnection.wrap(new Checkout(take(), this::take), queue, finder, gate, new Backlog());
+        connection = new QueueingConnection(new Checkout(take(), this::take), queue, finder, gate, new Backlog())
+                .connection();
     }
 
     @AfterEach

@@ -58,6 +58,7 @@ class QueueingConnectionTest {
     private final ResultSet rows = mock(ResultSet.class);
     private final ConnectionGate gate = new ConnectionGate(() -> 10);
     private final RowFinder finder = spy(new RowFinder(null, "mysql", "db", gate));
+    private RowQueue rowQueue;
     private Connection connection;
 
     @BeforeEach
@@ -72,7 +73,8 @@ class QueueingConnectionTest {
         when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
         when(queue.isCalledBySeata()).thenReturn(true);
         doReturn(ROW).when(finder).find(any(), any(), any(), any());
-        connection = QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate, new Backlog());
+        rowQueue = new QueueingConnection(new Checkout(pooled, () -> pooled), queue, finder, gate, new Backlog());
+        connection = rowQueue.connection();
     }
 
     @AfterEach
@@ -281,6 +283,25 @@ class QueueingConnectionTest {
         connection.createStatement().executeQuery(LOCK + " NOWAIT");
         connection.createStatement().executeQuery("SELECT id FROM stock WHERE id = 1 FOR UPDATE");
         verifyReservations(0);
+    }
+
+    @Test
+    void aPolicyCanForbidTheWait() throws Throwable {
+        rowsAreTaken();
+        rowQueue.run(mock(WaitPolicy.class), () -> connection.createStatement().executeQuery(LOCK));
+        verify(statement).executeQuery(LOCK);
+        verify(queue, never()).await(any(), any(), anyLong(), anyBoolean());
+    }
+
+    @Test
+    void aTurnOutlastsTheLocalTransaction() throws Throwable {
+        assertThat(rowQueue.takeTurn("stock:1")).isTrue();
+        connection.commit();
+
+        ArgumentCaptor<Holder> holder = ArgumentCaptor.forClass(Holder.class);
+        verify(queue).reserve(holder.capture(), eq(ROW), eq(0L), eq(false));
+        assertThat(holder.getValue().name).startsWith("read:");
+        verify(queue, never()).release(any());
     }
 
     @Test

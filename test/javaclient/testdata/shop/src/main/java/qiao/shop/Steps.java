@@ -2,9 +2,12 @@ package qiao.shop;
 
 import io.github.qiaotx.spring.Qiao;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.stereotype.Component;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.web.client.RestTemplate;
 
 /** Runs the steps of a request. */
 @Component
@@ -40,9 +43,28 @@ public class Steps {
             case "accept errors":
                 Qiao.acceptErrors(() -> run(step.steps));
                 break;
+            case "start":
+                Qiao.runAsync(() -> run(step.steps), Steps::onNewThread);
+                break;
+            case "lose the context":
+                CompletableFuture.runAsync(() -> run(step.steps), Steps::onNewThread).join();
+                break;
+            case "local":
+                beans.getBean(TransactionTemplate.class).executeWithoutResult(status -> run(step.steps));
+                break;
+            case "global":
+                beans.getBean(Orders.class).place("inner", () -> run(step.steps));
+                break;
+            case "visit":
+                new RestTemplate().getForObject("http://" + step.address, String.class);
+                break;
             default:
                 throw new IllegalArgumentException("unknown action " + step.action);
         }
+    }
+
+    private static void onNewThread(Runnable work) {
+        new Thread(work).start();
     }
 
     private void runWithFallback(List<Step> steps) {

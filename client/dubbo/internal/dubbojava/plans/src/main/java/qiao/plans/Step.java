@@ -10,7 +10,8 @@ record Step(
         String fallback,
         int millis,
         int item,
-        int lockRetries) {
+        int lockRetries,
+        String load) {
     enum Op {
         WRITE,
         CALL,

@@ -39,7 +39,7 @@ public class Stock {
         long start = System.nanoTime();
         String error = "";
         try {
-            update(step.item(), step.lockRetries());
+            update(step);
         } catch (RuntimeException e) {
             error = e + ": " + NestedExceptionUtils.getMostSpecificCause(e);
             throw e;
@@ -50,18 +50,30 @@ public class Stock {
     }
 
     /** Sets the lock retries for this thread, as lockRetryTimes of Seata's annotations does. 0 keeps the default. */
-    private void update(int item, int lockRetries) {
+    private void update(Step step) throws IOException {
         var config = new GlobalLockConfig();
-        config.setLockRetryTimes(lockRetries > 0 ? lockRetries : -1);
+        config.setLockRetryTimes(step.lockRetries() > 0 ? step.lockRetries() : -1);
         GlobalLockConfig previous = GlobalLockConfigHolder.setAndReturnPrevious(config);
         try {
-            jdbc.update("UPDATE stock SET taken = taken + 1 WHERE item = ?", item);
+            if (step.load() == null) {
+                jdbc.update("UPDATE stock SET taken = taken + 1 WHERE item = ?", step.item());
+            } else {
+                jdbc.update("UPDATE stock SET taken = ? WHERE item = ?", load(step) + 1, step.item());
+            }
         } finally {
             GlobalLockConfigHolder.setAndReturnPrevious(previous);
         }
     }
 
-    private static void get(String url) throws IOException {
-        URI.create(url).toURL().openStream().close();
+    private int load(Step step) throws IOException {
+        return step.load().equals("here")
+                ? jdbc.queryForObject("SELECT taken FROM stock WHERE item = ?", Integer.class, step.item())
+                : Integer.parseInt(get(step.at() + "/load"));
+    }
+
+    private static String get(String url) throws IOException {
+        try (var reply = URI.create(url).toURL().openStream()) {
+            return new String(reply.readAllBytes(), UTF_8);
+        }
     }
 }

@@ -1,0 +1,79 @@
+package io.github.qiaotx.spring.receipt;
+
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+
+/** The work that a {@link Scope} has started on other threads. Its commit or reply waits for that work. */
+public final class Tasks {
+    private final Set<Task> unfinished = Collections.newSetFromMap(new IdentityHashMap<>(2));
+    private Throwable failure;
+
+    /** One piece of work, from its submission to its end. */
+    public final class Task {
+        private final CompletableFuture<Void> done = new CompletableFuture<>();
+        private volatile Thread thread;
+
+        /** Records that the current thread runs the task. */
+        public void start() {
+            thread = Thread.currentThread();
+        }
+
+        /** Records the end of the task, with its exception or with null. */
+        public void finish(Throwable thrown) {
+            synchronized (Tasks.this) {
+                unfinished.remove(this);
+                fail(thrown);
+            }
+            done.complete(null);
+        }
+    }
+
+    public synchronized Task add() {
+        Task task = new Task();
+        unfinished.add(task);
+        return task;
+    }
+
+    /**
+     * Waits for all tasks, including those that they start, and returns the first exception. Running out of time counts
+     * as a failure. A task that sends the reply does not wait for itself.
+     */
+    public Optional<Throwable> await(long millis) {
+        long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(millis);
+        try {
+            for (Task task = next(); task != null; task = next()) {
+                task.done.get(end - System.nanoTime(), TimeUnit.NANOSECONDS);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            fail(e);
+        } catch (ExecutionException | TimeoutException e) {
+            fail(new TimeoutException("the task was still running after " + millis + " ms"));
+        }
+        return failure();
+    }
+
+    public synchronized Optional<Throwable> failure() {
+        return Optional.ofNullable(failure);
+    }
+
+    /** Returns a task to wait for, or null. After a failure the scope's work is void, so there is no need to wait. */
+    private synchronized Task next() {
+        return unfinished.stream()
+                .filter(task -> failure == null && task.thread != Thread.currentThread())
+                .findAny()
+                .orElse(null);
+    }
+
+    private synchronized void fail(Throwable thrown) {
+        if (failure == null) {
+            failure = thrown;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+package io.github.qiaotx.spring.save;
+
+import io.github.qiaotx.spring.lock.RowQueue;
+import io.github.qiaotx.spring.lock.Table;
+import io.github.qiaotx.spring.sql.SqlParser;
+import io.github.qiaotx.spring.sql.Write;
+import io.github.qiaotx.spring.support.Lru;
+import io.github.qiaotx.spring.support.Throttle;
+import java.sql.Connection;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Consumer;
+
+/** The check for lost updates in one data source, with the state that its connections share. */
+public final class Database {
+    /** The name for messages, which has no credentials. */
+    final String name;
+
+    /** Whether every lost update is refused. Otherwise only those after a wait in the lock queue are. */
+    final boolean refuses;
+
+    private final String dbType;
+    private final String resource;
+
+    final ReadMemory memory;
+    final SqlParser parser;
+    final Fingerprints fingerprints;
+    final Turns turns = new Turns();
+    final Throttle warnings = new Throttle();
+
+    /**
+     * For the query of a before image, whether the last unprepared statement behind it has saved values. Such a
+     * statement arrives only after its before image, so this is the only hint at it before a wait.
+     */
+    private final Map<Long, Boolean> savedValuesByImage = Collections.synchronizedMap(new Lru<>(1000));
+
+    public Database(String dbType, String resource, String name, boolean refuses, ReadMemory memory) {
+        this.dbType = dbType;
+        this.resource = resource;
+        this.name = name;
+        this.refuses = refuses;
+        this.memory = memory;
+        this.parser = new SqlParser(dbType);
+        this.fingerprints = new Fingerprints(dbType);
+    }
+
+    /** Returns the reason why this data source's saves cannot be checked, if there is one. */
+    public Optional<String> problem() {
+        return "sqlserver".equals(dbType)
+                ? Optional.of("the starter does not know the locking reads of SQL Server")
+                : parser.problem();
+    }
+
+    /**
+     * Wraps a connection, so that its saves are checked.
+     *
+     * @param observer gets the SQL of each statement that runs on the connection, except for Seata's images
+     */
+    public Connection wrap(RowQueue queue, Consumer<String> observer) {
+        return new CheckingConnection(this, queue, observer).proxy;
+    }
+
+    void rememberImage(String imageSql, List<Write> writes) {
+        savedValuesByImage.put(Fingerprints.of(imageSql), writes.stream().anyMatch(Write::savesValues));
+    }
+
+    /** Guesses whether the unprepared statement behind a before image saves values. */
+    boolean maySaveValues(String imageSql) {
+        return savedValuesByImage.getOrDefault(Fingerprints.of(imageSql), true);
+    }
+
+    /** Returns the name under which the {@link ReadMemory} knows a table or a row of this data source. */
+    String qualify(String name) {
+        return resource + " " + name;
+    }
+
+    /** Returns the keys of a table whose image Seata is reading, so that they are in Seata's cache. */
+    TableKeys keys(Connection connection, String table) {
+        Table meta = Table.of(connection, table, dbType, resource);
+        return new TableKeys(meta.name(), meta.primaryKey(), meta.uniqueKeys());
+    }
+}

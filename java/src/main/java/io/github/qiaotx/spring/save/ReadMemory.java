@@ -1,0 +1,183 @@
+package io.github.qiaotx.spring.save;
+
+import io.github.qiaotx.spring.receipt.Scopes;
+import io.github.qiaotx.spring.support.Lru;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.Iterator;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
+
+/**
+ * Remembers what the global transactions have read and changed in this process.
+ *
+ * <p>A participant does not learn when a transaction ends, so the memory has a fixed size. When it is full, it forgets
+ * the transactions that have no running code here, least recently used first, and then the older events of the largest
+ * transaction. It keeps the names of the affected tables, so that a save is not mistaken for a write without a load.
+ */
+public final class ReadMemory {
+    private static final int MEGABYTE = 1 << 20;
+
+    /** The memory of the process. It holds about 70,000 rows of ten columns, and half of that for one transaction. */
+    public static final ReadMemory SHARED =
+            new ReadMemory(16 * MEGABYTE, xid -> !Scopes.all(xid).isEmpty());
+
+    /** The estimated size of a transaction, of a table and of a turn, in bytes. */
+    private static final int ENTRY_SIZE = 400;
+
+    private static final int MAX_FORGOTTEN = 20_000;
+
+    /** How long a turn is relied on. The coordinator keeps it for ten seconds. */
+    private static final long TURN_NANOS = TimeUnit.SECONDS.toNanos(5);
+
+    private static final class Transaction {
+        final Map<String, TableEvents> tables = new HashMap<>();
+
+        /** The time at which each row's turn began. */
+        final Map<String, Long> turns = new HashMap<>();
+
+        boolean waited;
+        long size;
+    }
+
+    private final long capacity;
+    private final Predicate<String> isRunning;
+    private final Map<String, Transaction> transactions = new LinkedHashMap<>(16, 0.75f, true);
+
+    /** For each XID, the tables of which events have been dropped. */
+    private final Map<String, Set<String>> forgotten = new Lru<>(MAX_FORGOTTEN);
+
+    private long size;
+
+    ReadMemory(long capacity, Predicate<String> isRunning) {
+        this.capacity = capacity;
+        this.isRunning = isRunning;
+    }
+
+    /** Forgets a transaction that has ended. */
+    public synchronized void end(String xid) {
+        Transaction transaction = transactions.remove(xid);
+        if (transaction != null) {
+            size -= transaction.size;
+        }
+        forgotten.remove(xid);
+    }
+
+    /** Records an event. In all methods, a table or row is named together with its resource. */
+    synchronized void add(String xid, String table, Event event) {
+        Transaction transaction = open(xid);
+        int growth = event.size() + (transaction.tables.containsKey(table) ? 0 : ENTRY_SIZE);
+        transaction.tables.computeIfAbsent(table, unused -> new TableEvents()).add(event);
+        grow(xid, transaction, growth);
+    }
+
+    synchronized boolean hasEvents(String xid, String table) {
+        return events(xid, table) != null;
+    }
+
+    /** See {@link TableEvents#history}. */
+    synchronized RowHistory history(
+            String xid, String table, TableKeys keys, long row, Map<String, Long> known, Map<String, Long> equalities) {
+        TableEvents events = events(xid, table);
+        return events == null ? new RowHistory(Collections.emptyList()) : events.history(keys, row, known, equalities);
+    }
+
+    synchronized boolean wasReadWithoutKey(String xid, String table, String column) {
+        TableEvents events = events(xid, table);
+        return events != null && events.wasReadWithoutKey(column);
+    }
+
+    synchronized boolean hasForgotten(String xid, String table) {
+        return forgotten.getOrDefault(xid, Collections.emptySet()).contains(table);
+    }
+
+    /** Records a wait in the lock queue. It matters only if the transaction has read something before. */
+    synchronized void recordWait(String xid) {
+        Transaction transaction = transactions.get(xid);
+        if (transaction != null) {
+            transaction.waited = true;
+        }
+    }
+
+    synchronized boolean hasWaited(String xid) {
+        Transaction transaction = transactions.get(xid);
+        return transaction != null && transaction.waited;
+    }
+
+    synchronized void recordTurn(String xid, String row) {
+        Transaction transaction = open(xid);
+        if (transaction.turns.put(row, System.nanoTime()) == null) {
+            grow(xid, transaction, ENTRY_SIZE);
+        }
+    }
+
+    synchronized boolean hasTurn(String xid, String row) {
+        Transaction transaction = transactions.get(xid);
+        Long start = transaction == null ? null : transaction.turns.get(row);
+        return start != null && System.nanoTime() - start < TURN_NANOS;
+    }
+
+    synchronized long size() {
+        return size;
+    }
+
+    private TableEvents events(String xid, String table) {
+        Transaction transaction = transactions.get(xid);
+        return transaction == null ? null : transaction.tables.get(table);
+    }
+
+    private Transaction open(String xid) {
+        Transaction transaction = transactions.get(xid);
+        if (transaction == null) {
+            transaction = new Transaction();
+            transactions.put(xid, transaction);
+            resize(transaction, ENTRY_SIZE);
+        }
+        return transaction;
+    }
+
+    private void resize(Transaction transaction, long bytes) {
+        transaction.size += bytes;
+        size += bytes;
+    }
+
+    private void grow(String xid, Transaction transaction, long bytes) {
+        resize(transaction, bytes);
+        if (transaction.size > capacity / 2) {
+            halve(xid, transaction);
+        }
+        Iterator<Map.Entry<String, Transaction>> oldest =
+                transactions.entrySet().iterator();
+        while (size > capacity && oldest.hasNext()) {
+            Map.Entry<String, Transaction> entry = oldest.next();
+            if (!entry.getKey().equals(xid) && !isRunning.test(entry.getKey())) {
+                markForgotten(entry.getKey(), entry.getValue());
+                size -= entry.getValue().size;
+                oldest.remove();
+            }
+        }
+        if (size > capacity) {
+            Map.Entry<String, Transaction> largest =
+                    Collections.max(transactions.entrySet(), Comparator.comparingLong(entry -> entry.getValue().size));
+            halve(largest.getKey(), largest.getValue());
+        }
+    }
+
+    private void halve(String xid, Transaction transaction) {
+        markForgotten(xid, transaction);
+        for (TableEvents events : transaction.tables.values()) {
+            resize(transaction, -events.dropOlderHalf());
+        }
+        resize(transaction, -(long) ENTRY_SIZE * transaction.turns.size());
+        transaction.turns.clear();
+    }
+
+    private void markForgotten(String xid, Transaction transaction) {
+        forgotten.computeIfAbsent(xid, unused -> new HashSet<>(4)).addAll(transaction.tables.keySet());
+    }
+}

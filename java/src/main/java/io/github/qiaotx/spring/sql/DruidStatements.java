@@ -1,0 +1,172 @@
+package io.github.qiaotx.spring.sql;
+
+import com.alibaba.druid.sql.SQLUtils;
+import com.alibaba.druid.sql.ast.SQLExpr;
+import com.alibaba.druid.sql.ast.SQLStatement;
+import com.alibaba.druid.sql.ast.expr.SQLAllColumnExpr;
+import com.alibaba.druid.sql.ast.expr.SQLBinaryOpExpr;
+import com.alibaba.druid.sql.ast.expr.SQLBinaryOperator;
+import com.alibaba.druid.sql.ast.expr.SQLIdentifierExpr;
+import com.alibaba.druid.sql.ast.expr.SQLPropertyExpr;
+import com.alibaba.druid.sql.ast.expr.SQLValuableExpr;
+import com.alibaba.druid.sql.ast.expr.SQLVariantRefExpr;
+import com.alibaba.druid.sql.ast.statement.SQLDeleteStatement;
+import com.alibaba.druid.sql.ast.statement.SQLExprTableSource;
+import com.alibaba.druid.sql.ast.statement.SQLJoinTableSource;
+import com.alibaba.druid.sql.ast.statement.SQLSelectItem;
+import com.alibaba.druid.sql.ast.statement.SQLSelectQuery;
+import com.alibaba.druid.sql.ast.statement.SQLSelectQueryBlock;
+import com.alibaba.druid.sql.ast.statement.SQLSelectStatement;
+import com.alibaba.druid.sql.ast.statement.SQLTableSource;
+import com.alibaba.druid.sql.ast.statement.SQLUpdateSetItem;
+import com.alibaba.druid.sql.ast.statement.SQLUpdateStatement;
+import com.alibaba.druid.sql.dialect.mysql.ast.statement.MySqlInsertStatement;
+import io.github.qiaotx.spring.sql.Query.Column;
+import io.github.qiaotx.spring.sql.Query.Source;
+import io.github.qiaotx.spring.sql.Write.Effect;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.regex.Pattern;
+
+/** Converts Druid's syntax trees. It uses only methods that Druid has had since 1.1, as applications choose their own. */
+final class DruidStatements {
+    /** Druid has no common property for the locking clauses of its dialects. */
+    private static final Pattern FOR_UPDATE = Pattern.compile("\\bFOR\\s+UPDATE\\b", Pattern.CASE_INSENSITIVE);
+
+    /** The tables of the statement that is being converted. */
+    private final List<Source> sources;
+
+    /** Whether the statement also selects from something other than tables, such as a subquery. */
+    private boolean hasOtherSource;
+
+    private DruidStatements(SQLTableSource from, List<Source> sources) {
+        this.sources = sources;
+        addSources(from);
+    }
+
+    static ParsedSql parse(String sql, String dbType) {
+        List<SQLStatement> statements = SQLUtils.parseStatements(sql, dbType);
+        if (statements.size() == 1 && statements.get(0) instanceof SQLSelectStatement) {
+            SQLSelectQuery select =
+                    ((SQLSelectStatement) statements.get(0)).getSelect().getQuery();
+            return select instanceof SQLSelectQueryBlock
+                    ? new ParsedSql(query((SQLSelectQueryBlock) select, sql), Collections.emptyList())
+                    : ParsedSql.UNKNOWN;
+        }
+        List<Write> writes = new ArrayList<>();
+        for (SQLStatement statement : statements) {
+            write(statement, sql.contains("?")).ifPresent(writes::add);
+        }
+        return new ParsedSql(null, writes);
+    }
+
+    private static Query query(SQLSelectQueryBlock select, String sql) {
+        Query query = new Query();
+        query.locking = FOR_UPDATE.matcher(sql).find();
+        DruidStatements statement = new DruidStatements(select.getFrom(), query.sources);
+        statement.addEqualities(select.getWhere());
+        for (SQLSelectItem item : select.getSelectList()) {
+            query.items.add(statement.column(item.getExpr()));
+        }
+        return query;
+    }
+
+    private static Optional<Write> write(SQLStatement statement, boolean prepared) {
+        Map<String, Effect> assigned = new HashMap<>();
+        SQLTableSource table;
+        SQLExpr where = null;
+        if (statement instanceof SQLUpdateStatement) {
+            table = ((SQLUpdateStatement) statement).getTableSource();
+            where = ((SQLUpdateStatement) statement).getWhere();
+            for (SQLUpdateSetItem item : ((SQLUpdateStatement) statement).getItems()) {
+                assigned.put(columnName(item.getColumn()), DruidExpressions.effectOf(item.getValue(), prepared));
+            }
+        } else if (statement instanceof SQLDeleteStatement) {
+            SQLDeleteStatement delete = (SQLDeleteStatement) statement;
+            table = delete.getFrom() != null ? delete.getFrom() : delete.getTableSource(); // DELETE s FROM stock s
+            where = delete.getWhere();
+        } else if (statement instanceof MySqlInsertStatement
+                && !((MySqlInsertStatement) statement).getDuplicateKeyUpdate().isEmpty()) {
+            table = ((MySqlInsertStatement) statement).getTableSource();
+            for (SQLExpr item : ((MySqlInsertStatement) statement).getDuplicateKeyUpdate()) {
+                SQLBinaryOpExpr assignment = (SQLBinaryOpExpr) item;
+                assigned.put(
+                        columnName(assignment.getLeft()), DruidExpressions.effectOf(assignment.getRight(), prepared));
+            }
+        } else {
+            return Optional.empty();
+        }
+        if (!(table instanceof SQLExprTableSource)) {
+            return Optional.empty();
+        }
+        DruidStatements converter = new DruidStatements(table, new ArrayList<>());
+        converter.addEqualities(where);
+        Source target = converter.sources.get(0);
+        Write write = new Write(target.table, target.equalities, statement instanceof SQLDeleteStatement);
+        write.assign(assigned);
+        return Optional.of(write);
+    }
+
+    private void addSources(SQLTableSource from) {
+        if (from instanceof SQLJoinTableSource) {
+            addSources(((SQLJoinTableSource) from).getLeft());
+            addSources(((SQLJoinTableSource) from).getRight());
+        } else if (from instanceof SQLExprTableSource) {
+            String table = Names.normalize(((SQLExprTableSource) from).getExpr().toString());
+            sources.add(new Source(table, from.getAlias() == null ? null : Names.normalize(from.getAlias())));
+        } else {
+            hasOtherSource = true;
+        }
+    }
+
+    private void addEqualities(SQLExpr condition) {
+        if (!(condition instanceof SQLBinaryOpExpr)) {
+            return;
+        }
+        SQLBinaryOpExpr term = (SQLBinaryOpExpr) condition;
+        if (term.getOperator() == SQLBinaryOperator.BooleanAnd) {
+            addEqualities(term.getLeft());
+            addEqualities(term.getRight());
+        } else if (term.getOperator() == SQLBinaryOperator.Equality) {
+            addEquality(column(term.getLeft()), term.getRight());
+            addEquality(column(term.getRight()), term.getLeft());
+        }
+    }
+
+    private static void addEquality(Column column, SQLExpr value) {
+        if (column == null || column.source == null) {
+            return;
+        }
+        if (DruidExpressions.isParameter(value)) {
+            column.source.equalities.addParameter(column.name, ((SQLVariantRefExpr) value).getIndex() + 1);
+        } else if (value instanceof SQLValuableExpr) {
+            column.source.equalities.addLiteral(column.name, ((SQLValuableExpr) value).getValue());
+        }
+    }
+
+    /** Returns the column or the star that an expression names. The result is null for any other expression. */
+    private Column column(SQLExpr expression) {
+        if (expression instanceof SQLPropertyExpr) {
+            String qualifier =
+                    Names.normalize(((SQLPropertyExpr) expression).getOwner().toString());
+            Optional<Source> source =
+                    sources.stream().filter(s -> s.isNamed(qualifier)).findFirst();
+            String name = columnName(expression);
+            return source.isPresent() || name.equals(Query.ALL_COLUMNS) ? new Column(source.orElse(null), name) : null;
+        }
+        Source onlySource = sources.size() == 1 && !hasOtherSource ? sources.get(0) : null;
+        if (expression instanceof SQLAllColumnExpr) {
+            return new Column(onlySource, Query.ALL_COLUMNS);
+        }
+        return expression instanceof SQLIdentifierExpr ? new Column(onlySource, columnName(expression)) : null;
+    }
+
+    private static String columnName(SQLExpr column) {
+        return Names.normalize(
+                column instanceof SQLPropertyExpr ? ((SQLPropertyExpr) column).getName() : column.toString());
+    }
+}
