@@ -349,7 +349,8 @@ func (s savesTest) testStatements(t *testing.T) {
 		app, _ := s.openGo(t, 2)
 		require.NoError(t, app.TM().Run(t.Context(), tm.Options{Name: "sale", Retries: 1}, func(ctx context.Context) error {
 			require.NoError(t, (<-s.start(t, "/statements", xid.FromContext(ctx), []sqlStep{withArguments("SELECT n FROM item WHERE id = ?", id)})).err)
-			if attempts++; attempts == 1 {
+			attempts++
+			if attempts == 1 {
 				s.commitInGo(t, takePieces(id, 5))
 			}
 			return (<-s.start(t, "/statements", xid.FromContext(ctx), []sqlStep{withArguments("UPDATE item SET n = ? WHERE id = ?", 94, id)})).err
