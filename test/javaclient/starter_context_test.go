@@ -174,6 +174,7 @@ func (s *shop) testKilledInitiator(t *testing.T) {
 	g.open()
 	assert.NotContains(t, string(<-done), "exception")
 	s.expectTaken(t, 1)
+	assert.Empty(t, s.logLines("has no processor"), "errors about the responses to keep-alives")
 
 	s.startOrder(t)
 	require.NoError(t, s.process.Kill())

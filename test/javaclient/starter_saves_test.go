@@ -54,7 +54,9 @@ func TestLoadAndSave(t *testing.T) {
 				service := savesTest{startQueueTest(t, s, patientQueue), &lastItem}
 				t.Run("rolled-back value", service.testRolledBackValue)
 				t.Run("recurring version", service.testRecurringVersion)
+				t.Run("turns after a refusal", service.testTurnsAfterARefusal)
 				t.Run("unread columns", service.testUnreadColumns)
+				t.Run("local code", service.testLocalCode)
 				t.Run("report", service.testLostUpdateIsReported)
 				if on.orm == "jpa" {
 					t.Run("open-in-view", service.testOpenInViewIsReported)
@@ -160,6 +162,22 @@ func (s savesTest) testRolledBackValue(t *testing.T) {
 	}
 }
 
+// testTurnsAfterARefusal checks that the queue does not keep failing the saves of a row with the default settings.
+func (s savesTest) testTurnsAfterARefusal(t *testing.T) {
+	id := s.newItem(t)
+	sellBesideARollback := func() error {
+		holder := s.holdInGo(t, takePieces(id, 5))
+		done := make(chan error, 1)
+		go func() { done <- s.sale(t.Context(), "transactional", id, "") }()
+		s.awaitWaiters(t, 1)
+		require.NoError(t, holder.Rollback(t.Context()))
+		return <-done
+	}
+	assert.ErrorContains(t, sellBesideARollback(), staleSave)
+	assert.NoError(t, sellBesideARollback())
+	s.expectPieces(t, id, 99)
+}
+
 // testRecurringVersion queues a second writer ahead of the sale, which gives the row the rolled-back version again.
 func (s savesTest) testRecurringVersion(t *testing.T) {
 	id := s.newItem(t)
@@ -243,6 +261,15 @@ func awaitHazard(t *testing.T, coordinator *operator.Client, kind ext.HazardKind
 	}, patience, tick)
 }
 
+// testLocalCode checks code without a global transaction that would notice a careless wrapper around its connection.
+func (s savesTest) testLocalCode(t *testing.T) {
+	for path, want := range map[string]string{"/stream": fmt.Sprint(stockAccounts), "/evict": "true"} {
+		answer, err := s.post(t.Context(), s.java+path, nil)
+		assert.NoError(t, err, path)
+		assert.Equal(t, want, string(answer), path)
+	}
+}
+
 func (s savesTest) testLostUpdateIsReported(t *testing.T) {
 	id := s.newItem(t)
 	require.NoError(t, s.sale(t.Context(), "transactional", id, pausing(t, func() { s.commitInGo(t, takePieces(id, 5)) })))
@@ -251,7 +278,7 @@ func (s savesTest) testLostUpdateIsReported(t *testing.T) {
 }
 
 func (s savesTest) testLostUpdateIsRefused(t *testing.T) {
-	for _, style := range saleStyles {
+	for _, style := range append(saleStyles, "batch") {
 		t.Run(style, func(t *testing.T) {
 			id := s.newItem(t)
 			err := s.sale(t.Context(), style, id, pausing(t, func() { s.commitInGo(t, takePieces(id, 5)) }))
@@ -312,6 +339,12 @@ func (s savesTest) testStatements(t *testing.T) {
 		"save after a savepoint":   {load, load + "; BEGIN; SAVEPOINT; " + save + "; ROLLBACK TO SAVEPOINT; UPDATE item SET n = 94 WHERE id = $; COMMIT", 94},
 		"delete, insert, and save": {load, load + "; DELETE FROM item WHERE id = $; INSERT INTO item (id, code) VALUES ($, 'item$'); " + save, 99},
 	}
+	schema := "public"
+	if s.database != "PostgreSQL" {
+		require.NoError(t, s.plain.QueryRow("SELECT DATABASE()").Scan(&schema))
+	}
+	cases["qualified name"] = statements{"SELECT n FROM " + schema + ".item WHERE id IN ($)", save, 0}
+	cases["after a query of another table"] = statements{load, "SELECT 1 FROM account; UPDATE item SET n = 99 WHERE id = ?", 0}
 	if s.database != "PostgreSQL" { // Seata takes no before image of its upserts
 		const upsert = "INSERT INTO item (id, code, n) VALUES (?, 'item$', 99) ON DUPLICATE KEY UPDATE n = "
 		cases["upsert"] = statements{load, upsert + "VALUES(n)", 0}

@@ -178,6 +178,7 @@ final class ReceiptTransactionManager implements TransactionManager {
         } catch (CommitRefusedException e) {
             Statistics.REFUSED_COMMITS.increment();
             transaction.refusal = e;
+            ReadMemory.SHARED.end(xid);
             throw e;
         } finally {
             KeepAlives.stop(xid); // if Seata's retries cannot reach the coordinator either, the rows are freed
@@ -226,7 +227,7 @@ final class ReceiptTransactionManager implements TransactionManager {
             if (COMMITS.contains(status)) {
                 Statistics.COMMITTED.increment();
                 reportHazards(xid, exchange.answer(), hidden);
-            } else if (KeepAlives.silence(xid).isPresent() && status != GlobalStatus.Finished) {
+            } else if (KeepAlives.silence(xid).isPresent() && status.name().contains("Rollback")) {
                 throw new CommitRefusedException(xid, KeepAlives.silence(xid).orElse(""));
             } else if (checked) {
                 throwIfRefused(xid, exchange.answer());

@@ -38,6 +38,7 @@ import org.springframework.util.StringUtils;
 final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor {
     private static final Logger LOG = LoggerFactory.getLogger(TransactionalMethods.class);
     private static final int MAX_KEY = 256;
+    private static final String MYBATIS_EXCEPTION = "org.apache.ibatis.exceptions.PersistenceException";
     private static final ThreadLocal<String> KEY = new ThreadLocal<>();
     private static final ParameterNameDiscoverer NAMES = new DefaultParameterNameDiscoverer();
     private static final Pointcut ANNOTATED = annotatedMethods();
@@ -98,7 +99,10 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
             boolean refused = thrown != null
                     && thrown.getClass().getName().contains(".seata.core.exception.")
                     && thrown.getCause() instanceof CommitRefusedException;
-            throw refused ? thrown.getCause() : e;
+            if (refused) {
+                throw thrown.getCause();
+            }
+            throw e.getClass().getName().equals(MYBATIS_EXCEPTION) ? ConcurrencyFailures.translate(e) : e;
         }
     }
 

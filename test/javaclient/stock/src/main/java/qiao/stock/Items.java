@@ -13,5 +13,8 @@ interface Items {
     /** Has no local transaction, so the ORM's method for saving loads the row a second time. */
     void takeDetached(long id, Runnable pause);
 
+    /** Like {@link #takeDetached}, with the ORM's method for saving several rows. */
+    void takeInBatch(long id, Runnable pause);
+
     boolean exists(long id);
 }

@@ -4,6 +4,7 @@ import jakarta.persistence.Entity;
 import jakarta.persistence.Id;
 import jakarta.persistence.Table;
 import jakarta.persistence.Version;
+import java.util.List;
 import org.springframework.context.annotation.Profile;
 import org.springframework.data.jpa.repository.JpaRepository;
 import org.springframework.stereotype.Service;
@@ -39,6 +40,14 @@ class JpaItems implements Items {
         pause.run();
         item.n--;
         items.save(item);
+    }
+
+    @Override
+    public void takeInBatch(long id, Runnable pause) {
+        List<Item> loaded = items.findAllById(List.of(id));
+        pause.run();
+        loaded.get(0).n--;
+        items.saveAll(loaded);
     }
 
     @Override

@@ -7,6 +7,8 @@ import com.baomidou.mybatisplus.annotation.Version;
 import com.baomidou.mybatisplus.core.mapper.BaseMapper;
 import com.baomidou.mybatisplus.extension.plugins.MybatisPlusInterceptor;
 import com.baomidou.mybatisplus.extension.plugins.inner.OptimisticLockerInnerInterceptor;
+import com.baomidou.mybatisplus.extension.toolkit.Db;
+import java.util.List;
 import org.apache.ibatis.annotations.Mapper;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Profile;
@@ -55,6 +57,14 @@ class MyBatisItems implements Items {
         pause.run();
         item.n--;
         items.insertOrUpdate(item);
+    }
+
+    @Override
+    public void takeInBatch(long id, Runnable pause) {
+        List<ItemRow> loaded = items.selectByIds(List.of(id));
+        pause.run();
+        loaded.get(0).n--;
+        Db.saveOrUpdateBatch(loaded);
     }
 
     @Override

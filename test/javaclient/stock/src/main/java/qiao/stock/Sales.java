@@ -52,6 +52,7 @@ class Sales {
                 case "transactional" -> items.take(id, pause);
                 case "versioned" -> items.takeVersioned(id, pause);
                 case "detached" -> items.takeDetached(id, pause);
+                case "batch" -> items.takeInBatch(id, pause);
                 case "jdbc" -> {
                     long n = jdbc.queryForObject("SELECT n FROM item WHERE code = ?", Long.class, "item" + id);
                     pause.run();

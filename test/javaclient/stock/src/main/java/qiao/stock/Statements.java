@@ -10,6 +10,9 @@ import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
 import org.apache.seata.spring.annotation.GlobalLock;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RestController;
@@ -46,6 +49,27 @@ class Statements {
         return results;
     }
 
+    /** Closes a stream inside of a local transaction, without a global one. Spring must keep the connection open. */
+    @PostMapping("/stream")
+    public Long streamAndQuery() {
+        var jdbc = new JdbcTemplate(pool);
+        return new TransactionTemplate(new DataSourceTransactionManager(pool)).execute(status -> {
+            try (var ids = jdbc.queryForStream("SELECT id FROM account WHERE id = ?", (row, i) -> row.getLong(1), 1)) {
+                ids.forEach(id -> {});
+            }
+            return jdbc.queryForObject("SELECT COUNT(*) FROM account", Long.class);
+        });
+    }
+
+    /** Evicts a connection from the pool, and returns whether that has closed it. */
+    @PostMapping("/evict")
+    public boolean evict() throws SQLException {
+        Connection connection = pool.getConnection();
+        int active = pool.getHikariPoolMXBean().getActiveConnections();
+        pool.evictConnection(connection);
+        return pool.getHikariPoolMXBean().getActiveConnections() < active;
+    }
+
     @PostMapping("/locked-statements")
     @GlobalLock
     public List<String> runLocked(@RequestBody List<Step> steps) throws SQLException {
@@ -77,6 +101,7 @@ class Statements {
             return String.valueOf(statement.getUpdateCount());
         }
         ResultSet rows = statement.getResultSet();
+        statement.getConnection(); // as Spring's queryForStream does; the next statement is still the application's
         List<String> values = new ArrayList<>();
         while (rows.next()) { // fetch every column, as an ORM does
             for (int i = 1; i <= rows.getMetaData().getColumnCount(); i++) {

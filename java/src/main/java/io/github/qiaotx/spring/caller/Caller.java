@@ -29,7 +29,7 @@ public final class Caller {
     private static final long MAX_TIME_IN_TRANSIT = 100;
 
     /** How long Seata's client polls for a lock by default, before it fails the statement. */
-    private static final long SEATA_POLLING = 300;
+    public static final long SEATA_POLLING = 300;
 
     private static final ThreadLocal<Caller> BOUND = new ThreadLocal<>();
 
@@ -126,13 +126,18 @@ public final class Caller {
         return delay;
     }
 
+    /** Returns whether the lock queue has delayed the request for longer than Seata alone would have polled. */
+    public synchronized boolean isLongDelayed() {
+        return delay > SEATA_POLLING;
+    }
+
     /**
      * Returns whether a reply would now be too late because of the lock queue. The queue is the cause if the request
      * would have been in time, or would have failed, without it. This excludes a long job whose caller ignores the
      * timeout, because that job would be late anyway.
      */
     public synchronized boolean isLateBecauseOfDelay() {
-        return delay > 0 && timeToReply() == 0 && (delay > SEATA_POLLING || clock.getAsLong() - delay < timeout);
+        return delay > 0 && timeToReply() == 0 && (isLongDelayed() || clock.getAsLong() - delay < timeout);
     }
 
     /**

@@ -49,6 +49,10 @@ public final class AutomaticProxies implements BeanPostProcessor {
     }
 
     private Object onDataSource(MethodInvocation call) throws Throwable {
+        Object[] arguments = call.getArguments();
+        if (arguments.length == 1) { // as in Hikari's evictConnection, which ignores other connections than its own
+            arguments[0] = Proxies.targetOf(arguments[0]);
+        }
         Object result = call.proceed();
         if (!ConnectionTypes.returnsConnection(call.getMethod())
                 || result == null

@@ -7,6 +7,7 @@ import java.sql.Connection;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import org.springframework.aop.support.AopUtils;
 import org.springframework.cglib.proxy.Enhancer;
 import org.springframework.cglib.proxy.Factory;
 import org.springframework.cglib.proxy.InvocationHandler;
@@ -30,8 +31,7 @@ final class ConnectionTypes {
             Enhancer enhancer = new Enhancer();
             enhancer.setSuperclass(type);
             enhancer.setCallbackTypes(new Class<?>[] {InvocationHandler.class, NoOp.class});
-            enhancer.setCallbackFilter(method ->
-                    Modifier.isPublic(method.getModifiers()) && method.getDeclaringClass() != Object.class ? 0 : 1);
+            enhancer.setCallbackFilter(method -> Modifier.isPublic(method.getModifiers()) ? 0 : 1);
             return enhancer.createClass();
         }
     };
@@ -49,6 +49,9 @@ final class ConnectionTypes {
             return wrapper;
         }
         InvocationHandler handler = (self, method, arguments) -> {
+            if (AopUtils.isEqualsMethod(method)) {
+                return self == arguments[0] || wrapper.equals(arguments[0]);
+            }
             Optional<Method> jdbc = JDBC_METHODS.computeIfAbsent(method, ConnectionTypes::jdbcMethod);
             if (jdbc.isPresent()) {
                 return Proxies.call(wrapper, jdbc.get(), arguments);
@@ -61,6 +64,9 @@ final class ConnectionTypes {
     }
 
     private static Optional<Method> jdbcMethod(Method method) {
+        if (method.getDeclaringClass() == Object.class) {
+            return Optional.of(method);
+        }
         return Optional.ofNullable(
                 ClassUtils.getMethodIfAvailable(Connection.class, method.getName(), method.getParameterTypes()));
     }

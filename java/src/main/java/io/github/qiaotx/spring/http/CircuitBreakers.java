@@ -5,9 +5,13 @@ import io.github.qiaotx.spring.call.ThreadContext;
 import io.github.qiaotx.spring.call.ThreadXid;
 import io.github.qiaotx.spring.support.Binding;
 import io.github.qiaotx.spring.support.Proxies;
+import io.github.qiaotx.spring.support.Throttle;
+import java.lang.reflect.Modifier;
 import java.util.Optional;
 import java.util.function.Supplier;
 import org.aopalliance.intercept.MethodInvocation;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.util.ClassUtils;
 
@@ -18,6 +22,9 @@ import org.springframework.util.ClassUtils;
 final class CircuitBreakers implements BeanPostProcessor {
     /** The name of the class that every factory of circuit breakers extends. */
     static final String FACTORY = "org.springframework.cloud.client.circuitbreaker.CircuitBreakerFactory";
+
+    private static final Logger LOG = LoggerFactory.getLogger(CircuitBreakers.class);
+    private static final Throttle WARNINGS = new Throttle();
 
     private final Class<?> factory =
             ClassUtils.resolveClassName(FACTORY, getClass().getClassLoader());
@@ -31,16 +38,29 @@ final class CircuitBreakers implements BeanPostProcessor {
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
-        return factory.isInstance(bean) ? Proxies.advise(bean, this::onFactory) : bean;
+        return factory.isInstance(bean) && canExtend(bean.getClass()) ? Proxies.advise(bean, this::onFactory) : bean;
     }
 
     private Object onFactory(MethodInvocation call) throws Throwable {
         Object result = call.proceed();
-        if (result == null || !call.getMethod().getName().equals("create")) {
+        Class<?> type = call.getMethod().getReturnType();
+        if (result == null
+                || !call.getMethod().getName().equals("create")
+                || !(type.isInterface() || canExtend(result.getClass()))) {
             return result;
         }
         String breaker = String.valueOf(call.getArguments()[0]);
         return Proxies.advise(result, run -> onBreaker(breaker, run));
+    }
+
+    private static boolean canExtend(Class<?> type) {
+        boolean isFinal = Modifier.isFinal(type.getModifiers());
+        if (isFinal && WARNINGS.allows(type.getName())) {
+            LOG.warn(
+                    "Calls leave their transaction if {} runs them on other threads, because that class is final",
+                    type.getName());
+        }
+        return !isFinal;
     }
 
     private Object onBreaker(String breaker, MethodInvocation call) throws Throwable {

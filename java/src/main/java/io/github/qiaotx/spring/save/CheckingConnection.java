@@ -24,18 +24,16 @@ import org.apache.seata.core.model.BranchType;
  *
  * <p>For one {@code UPDATE}, this class sees three statements: Seata's query for the before image, the update itself,
  * and the query for the after image. Seata prepares its queries with {@code update.getConnection().prepareStatement}.
- * That pair of calls tells them from the application's queries, and names the statement to which they belong.
+ * So each statement returns its own view of the connection, and a query that is prepared through it belongs to that
+ * statement.
  */
 final class CheckingConnection {
-    final Connection proxy = Proxies.create(Connection.class, this::onConnection);
+    final Connection proxy = view(null);
 
     private final Database database;
     private final RowQueue queue;
     private final Consumer<String> observer;
     private final LocalTransaction local = new LocalTransaction();
-
-    /** The statement whose {@code getConnection} was the last call, or null. */
-    private StatementHandler asking;
 
     CheckingConnection(Database database, RowQueue queue, Consumer<String> observer) {
         this.database = database;
@@ -43,13 +41,17 @@ final class CheckingConnection {
         this.observer = observer;
     }
 
-    private Object onConnection(Object self, Method method, Object[] arguments) throws Throwable {
-        StatementHandler owner = method.getName().equals("prepareStatement") ? asking : null;
-        asking = null;
+    /** Returns the connection as a statement sees it, or as Seata's proxy sees it if the owner is null. */
+    private Connection view(StatementHandler owner) {
+        return Proxies.create(Connection.class, (self, method, arguments) -> onConnection(owner, method, arguments));
+    }
+
+    private Object onConnection(StatementHandler owner, Method method, Object[] arguments) throws Throwable {
         Object result = Proxies.call(queue.connection(), method, arguments);
         if (Statement.class.isAssignableFrom(method.getReturnType())) {
             String sql = method.getName().equals("createStatement") ? null : (String) arguments[0];
-            return Proxies.create(method.getReturnType(), new StatementHandler((Statement) result, sql, owner));
+            return Proxies.create(
+                    method.getReturnType(), new StatementHandler((Statement) result, sql, sql == null ? null : owner));
         }
         trackTransaction(method.getName(), arguments, result);
         return result;
@@ -104,9 +106,8 @@ final class CheckingConnection {
         @Override
         public Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
             String name = method.getName();
-            asking = name.equals("getConnection") ? this : null;
-            if (asking != null) {
-                return proxy;
+            if (name.equals("getConnection")) {
+                return view(this);
             }
             Action<Object> call = () -> Proxies.call(target, method, arguments);
             if (name.startsWith("execute")) {

@@ -2,6 +2,7 @@ package io.github.qiaotx.spring.save;
 
 import io.github.qiaotx.spring.lock.RowQueue;
 import io.github.qiaotx.spring.lock.Table;
+import io.github.qiaotx.spring.sql.Names;
 import io.github.qiaotx.spring.sql.SqlParser;
 import io.github.qiaotx.spring.sql.Write;
 import io.github.qiaotx.spring.support.Lru;
@@ -12,6 +13,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Consumer;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /** The check for lost updates in one data source, with the state that its connections share. */
 public final class Database {
@@ -31,15 +34,19 @@ public final class Database {
     final Throttle warnings = new Throttle();
 
     /**
-     * For the query of a before image, whether the last unprepared statement behind it has saved values. Such a
-     * statement arrives only after its before image, so this is the only hint at it before a wait.
+     * For the query of a before image, the last unprepared statement behind it. Such a statement arrives only after its
+     * before image, so this is the only hint at it before a wait.
      */
-    private final Map<Long, Boolean> savedValuesByImage = Collections.synchronizedMap(new Lru<>(1000));
+    private final Map<Long, List<Write>> writesByImage = Collections.synchronizedMap(new Lru<>(1000));
+
+    /** The qualifier that a table's name may have without meaning another table, such as {@code public.}. */
+    private final String ownSchema;
 
     public Database(String dbType, String resource, String name, boolean refuses, ReadMemory memory) {
         this.dbType = dbType;
         this.resource = resource;
         this.name = name;
+        this.ownSchema = schemaOf(dbType, resource) + ".";
         this.refuses = refuses;
         this.memory = memory;
         this.parser = new SqlParser(dbType);
@@ -63,17 +70,26 @@ public final class Database {
     }
 
     void rememberImage(String imageSql, List<Write> writes) {
-        savedValuesByImage.put(Fingerprints.of(imageSql), writes.stream().anyMatch(Write::savesValues));
+        if (writes.size() == 1) {
+            writesByImage.put(Fingerprints.of(imageSql), writes);
+        }
     }
 
-    /** Guesses whether the unprepared statement behind a before image saves values. */
-    boolean maySaveValues(String imageSql) {
-        return savedValuesByImage.getOrDefault(Fingerprints.of(imageSql), true);
+    /** Guesses the unprepared statement behind a before image. */
+    Optional<List<Write>> guessWrites(String imageSql) {
+        return Optional.ofNullable(writesByImage.get(Fingerprints.of(imageSql)));
     }
 
     /** Returns the name under which the {@link ReadMemory} knows a table or a row of this data source. */
     String qualify(String name) {
-        return resource + " " + name;
+        return resource + " " + (name.startsWith(ownSchema) ? name.substring(ownSchema.length()) : name);
+    }
+
+    /** Finds the default schema in a resource id, which is a JDBC URL with few or no parameters. */
+    private static String schemaOf(String dbType, String resource) {
+        Matcher schema = Pattern.compile("postgresql".equals(dbType) ? "currentSchema=(\\w+)" : "/([^/?]+)(\\?|$)")
+                .matcher(resource);
+        return schema.find() ? Names.normalize(schema.group(1)) : "public";
     }
 
     /** Returns the keys of a table whose image Seata is reading, so that they are in Seata's cache. */

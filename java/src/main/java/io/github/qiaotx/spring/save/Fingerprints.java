@@ -43,14 +43,12 @@ final class Fingerprints {
         buffered = mySql || "postgresql".equals(dbType);
     }
 
-    /** Returns whether a column may be fingerprinted before the application fetches it with the given method. */
-    boolean canReadBefore(String getter) {
-        return buffered || !getter.endsWith("Stream");
-    }
-
     /** Returns the fingerprint of a column of the current row. It does not depend on how the application reads it. */
     long ofColumn(ResultSet row, int index) {
         try {
+            if (!buffered && isStreamed(row, index)) {
+                return OPAQUE;
+            }
             Object value = row.getObject(index);
             if (mySql && value instanceof Boolean) { // a TINYINT(1) can be 2
                 return of(row.getLong(index));
@@ -73,10 +71,10 @@ final class Fingerprints {
         }
     }
 
-    /** Like {@link #ofColumn}, for a column that Seata is going to read in a way that is unknown here. */
-    long ofImageColumn(ResultSet row, int index) throws SQLException {
-        int type = buffered ? Types.OTHER : row.getMetaData().getColumnType(index);
-        return type == Types.LONGVARCHAR || type == Types.LONGVARBINARY ? OPAQUE : ofColumn(row, index);
+    /** Returns whether a column can be read only once, like Oracle's LONG. */
+    private static boolean isStreamed(ResultSet row, int index) throws SQLException {
+        int type = row.getMetaData().getColumnType(index);
+        return type == Types.LONGVARCHAR || type == Types.LONGVARBINARY;
     }
 
     static Map<String, Long> ofAll(Map<String, Object> values) {

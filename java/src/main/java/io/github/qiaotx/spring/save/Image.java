@@ -29,20 +29,27 @@ final class Image {
 
     private final Fingerprints fingerprints;
     private final List<String> columns = new ArrayList<>();
+    private boolean hasRow;
 
     Image(TableKeys keys, Fingerprints fingerprints) {
         this.keys = keys;
         this.fingerprints = fingerprints;
     }
 
-    /** Returns a result that collects each row when its user moves to it, and then tells a listener. */
-    ResultSet watch(ResultSet result, Consumer<Row> listener) {
+    /** Returns a result that collects each row when Seata has read it and moves on, and then tells a listener. */
+    Object watch(Object result, Consumer<Row> listener) {
+        if (!(result instanceof ResultSet)) {
+            return result;
+        }
         return Proxies.create(ResultSet.class, (self, method, arguments) -> {
-            Object value = Proxies.call(result, method, arguments);
-            if (method.getName().equals("next") && (boolean) value) {
-                listener.accept(add(result));
+            if (!method.getName().equals("next")) {
+                return Proxies.call(result, method, arguments);
             }
-            return value;
+            if (hasRow) {
+                listener.accept(add((ResultSet) result));
+            }
+            hasRow = ((ResultSet) result).next();
+            return hasRow;
         });
     }
 
@@ -56,7 +63,7 @@ final class Image {
         }
         Row row = new Row();
         for (int i = 0; i < columns.size(); i++) {
-            row.values.put(columns.get(i), fingerprints.ofImageColumn(result, i + 1));
+            row.values.put(columns.get(i), fingerprints.ofColumn(result, i + 1));
         }
         row.identity = TableKeys.identity(keys.primary, column -> row.values.getOrDefault(column, Fingerprints.ABSENT));
         StringJoiner lockKey = new StringJoiner("_", keys.name + ":", "");

@@ -35,8 +35,8 @@ final class Load {
         rows++;
     }
 
-    /** Estimates the memory in bytes. The texts are left out, because prepared statements share them. */
+    /** Estimates the memory in bytes. */
     int size() {
-        return 200 + 8 * columns.size() + 80 * equalities.size();
+        return 200 + 2 * sql.length() + 60 * columns.size() + 80 * equalities.size();
     }
 }

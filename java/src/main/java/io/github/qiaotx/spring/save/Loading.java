@@ -32,8 +32,7 @@ import java.util.Set;
 final class Loading implements WaitPolicy {
     private static final Set<String> MOVES =
             new HashSet<>(Arrays.asList("next", "previous", "first", "last", "absolute", "relative"));
-    private static final Set<String> SAVING_METHODS =
-            new HashSet<>(Arrays.asList("merge", "saveOrUpdate", "insertOrUpdate", "mergeInternal"));
+    private static final List<String> SAVING_METHODS = Arrays.asList("merge", "saveOrUpdate", "insertOrUpdate");
     private static final List<String> ORMS =
             Arrays.asList("org.hibernate.", "org.eclipse.persistence.", "com.baomidou.");
 
@@ -63,7 +62,7 @@ final class Loading implements WaitPolicy {
         this.sql = sql;
         this.query = query;
         this.arguments = new HashMap<>(arguments);
-        this.turn = database.refuses && !query.isLocking()
+        this.turn = !query.isLocking()
                 ? new Turns.Key(Scopes.current(xid).map(Scope::endpoint).orElse(""), sql, arguments)
                 : null;
     }
@@ -83,8 +82,16 @@ final class Loading implements WaitPolicy {
      * the row first, but then write the entity's older values, so their query must not count as a reload.
      */
     private static boolean isSavingMethod(StackTraceElement frame) {
-        return SAVING_METHODS.contains(frame.getMethodName())
-                && ORMS.stream().anyMatch(frame.getClassName()::startsWith);
+        return startsWithAny(frame.getClassName(), ORMS) && startsWithAny(frame.getMethodName(), SAVING_METHODS);
+    }
+
+    private static boolean startsWithAny(String name, List<String> prefixes) {
+        for (String prefix : prefixes) { // this runs for every frame of every query
+            if (name.startsWith(prefix)) {
+                return true;
+            }
+        }
+        return false;
     }
 
     Object execute(RowQueue queue, Action<Object> statement) throws Throwable {
@@ -107,7 +114,7 @@ final class Loading implements WaitPolicy {
     ResultSet watch(ResultSet rows) {
         if (rows != result) {
             result = rows;
-            watched = Proxies.create(ResultSet.class, new Fetches(rows));
+            watched = Proxies.intercept(rows, ResultSet.class, new Fetches(rows));
         }
         return watched;
     }
@@ -142,10 +149,11 @@ final class Loading implements WaitPolicy {
         @Override
         public Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
             String name = method.getName();
-            if (targetByColumn != null && arguments != null && name.startsWith("get")) {
-                fetch(
-                        name,
-                        arguments[0] instanceof String ? rows.findColumn((String) arguments[0]) : (int) arguments[0]);
+            if (targetByColumn != null
+                    && arguments != null
+                    && name.startsWith("get")
+                    && method.getDeclaringClass() == ResultSet.class) {
+                fetch(arguments[0] instanceof String ? rows.findColumn((String) arguments[0]) : (int) arguments[0]);
             }
             Object value = Proxies.call(rows, method, arguments);
             if (MOVES.contains(name) && (boolean) value) {
@@ -181,9 +189,9 @@ final class Loading implements WaitPolicy {
             return new Target(database.qualify(source.table), new Load(sql, query.isLocking(), equalities, turn));
         }
 
-        private void fetch(String getter, int index) {
+        private void fetch(int index) {
             Target target = index >= 1 && index <= targetByColumn.length ? targetByColumn[index - 1] : null;
-            if (target == null || !database.fingerprints.canReadBefore(getter)) {
+            if (target == null) {
                 return;
             }
             boolean first = target.read == null;

@@ -5,11 +5,9 @@ import io.github.qiaotx.spring.support.Lru;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Predicate;
 
@@ -18,7 +16,7 @@ import java.util.function.Predicate;
  *
  * <p>A participant does not learn when a transaction ends, so the memory has a fixed size. When it is full, it forgets
  * the transactions that have no running code here, least recently used first, and then the older events of the largest
- * transaction. It keeps the names of the affected tables, so that a save is not mistaken for a write without a load.
+ * transaction. It keeps a record of the affected columns, so that a save is not mistaken for a write without a load.
  */
 public final class ReadMemory {
     private static final int MEGABYTE = 1 << 20;
@@ -30,7 +28,7 @@ public final class ReadMemory {
     /** The estimated size of a transaction, of a table and of a turn, in bytes. */
     private static final int ENTRY_SIZE = 400;
 
-    private static final int MAX_FORGOTTEN = 20_000;
+    private static final int MAX_FORGOTTEN = 10_000;
 
     /** How long a turn is relied on. The coordinator keeps it for ten seconds. */
     private static final long TURN_NANOS = TimeUnit.SECONDS.toNanos(5);
@@ -49,8 +47,8 @@ public final class ReadMemory {
     private final Predicate<String> isRunning;
     private final Map<String, Transaction> transactions = new LinkedHashMap<>(16, 0.75f, true);
 
-    /** For each XID, the tables of which events have been dropped. */
-    private final Map<String, Set<String>> forgotten = new Lru<>(MAX_FORGOTTEN);
+    /** For each XID, the columns of which reads have been dropped. */
+    private final Map<String, Forgotten> forgotten = new Lru<>(MAX_FORGOTTEN);
 
     private long size;
 
@@ -92,8 +90,9 @@ public final class ReadMemory {
         return events != null && events.wasReadWithoutKey(column);
     }
 
-    synchronized boolean hasForgotten(String xid, String table) {
-        return forgotten.getOrDefault(xid, Collections.emptySet()).contains(table);
+    synchronized boolean hasForgotten(String xid, String table, String column) {
+        Forgotten columns = forgotten.get(xid);
+        return columns != null && columns.has(table, column);
     }
 
     /** Records a wait in the lock queue. It matters only if the transaction has read something before. */
@@ -156,7 +155,7 @@ public final class ReadMemory {
         while (size > capacity && oldest.hasNext()) {
             Map.Entry<String, Transaction> entry = oldest.next();
             if (!entry.getKey().equals(xid) && !isRunning.test(entry.getKey())) {
-                markForgotten(entry.getKey(), entry.getValue());
+                entry.getValue().tables.forEach((table, events) -> markForgotten(entry.getKey(), table, events));
                 size -= entry.getValue().size;
                 oldest.remove();
             }
@@ -168,16 +167,19 @@ public final class ReadMemory {
         }
     }
 
+    /** Drops the older half of a transaction's largest table, so that a large job keeps its few other rows. */
     private void halve(String xid, Transaction transaction) {
-        markForgotten(xid, transaction);
-        for (TableEvents events : transaction.tables.values()) {
-            resize(transaction, -events.dropOlderHalf());
-        }
         resize(transaction, -(long) ENTRY_SIZE * transaction.turns.size());
         transaction.turns.clear();
+        transaction.tables.entrySet().stream()
+                .max(Comparator.comparingInt(entry -> entry.getValue().count()))
+                .ifPresent(largest -> {
+                    markForgotten(xid, largest.getKey(), largest.getValue());
+                    resize(transaction, -largest.getValue().dropOlderHalf());
+                });
     }
 
-    private void markForgotten(String xid, Transaction transaction) {
-        forgotten.computeIfAbsent(xid, unused -> new HashSet<>(4)).addAll(transaction.tables.keySet());
+    private void markForgotten(String xid, String table, TableEvents events) {
+        forgotten.computeIfAbsent(xid, unused -> new Forgotten()).add(table, events.columns());
     }
 }

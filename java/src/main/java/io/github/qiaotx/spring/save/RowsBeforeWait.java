@@ -1,11 +1,13 @@
 package io.github.qiaotx.spring.save;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.lock.WaitPolicy.Conflict;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.TimeUnit;
 
 /**
  * The state of locked rows at the beginning of a wait for them. It stands in for a load that this process has not seen.
@@ -21,6 +23,7 @@ final class RowsBeforeWait {
     private final Set<String> undecided;
 
     private final Map<Long, Image.Row> rows;
+    private final long start = System.nanoTime();
 
     RowsBeforeWait(Set<String> undecided, Map<Long, Image.Row> rows) {
         this.undecided = undecided;
@@ -49,9 +52,15 @@ final class RowsBeforeWait {
         return undecided != null && !undecided.contains(column);
     }
 
-    /** Returns whether a column of a row is known to have kept its value since before the holder's write. */
+    /**
+     * Returns whether a column has kept its value through the wait. If the holder may have changed it, the holder has
+     * then committed. Seata alone accepts that too, but only within the time for which it polls.
+     */
     boolean isUnchanged(Image.Row now, String column) {
         Image.Row before = rows.get(now.identity);
-        return isDecided(column) && before != null && now.values.get(column).equals(before.values.get(column));
+        boolean brief = System.nanoTime() - start < TimeUnit.MILLISECONDS.toNanos(Caller.SEATA_POLLING);
+        return (isDecided(column) || brief)
+                && before != null
+                && now.values.get(column).equals(before.values.get(column));
     }
 }

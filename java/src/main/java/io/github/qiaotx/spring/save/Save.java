@@ -11,7 +11,6 @@ import io.github.qiaotx.spring.seata.Hazard;
 import io.github.qiaotx.spring.sql.Names;
 import io.github.qiaotx.spring.sql.Write;
 import io.github.qiaotx.spring.sql.Write.Effect;
-import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLTransactionRollbackException;
 import java.util.ArrayList;
@@ -111,16 +110,18 @@ final class Save implements WaitPolicy {
         imageTable = spelled.get();
         Object result = queue.run(this, query);
         String name = database.qualify(table);
-        if (beforeWait == null && !memory.hasEvents(xid, name) && !memory.hasForgotten(xid, name)) {
+        if (beforeWait == null
+                && !memory.hasEvents(xid, name)
+                && !memory.hasForgotten(xid, name, Forgotten.ANY_COLUMN)) {
             return result;
         }
         Image image = newImage(imageTable);
         images.put(table, image);
-        return image.watch((ResultSet) result, row -> {});
+        return image.watch(result, row -> {});
     }
 
     private Object readAfterImage(Map<Long, Change> byRow, String table, Action<Object> query) throws Throwable {
-        return newImage(table).watch((ResultSet) query.run(), row -> {
+        return newImage(table).watch(query.run(), row -> {
             Change change = byRow.get(row.identity);
             if (change != null) {
                 change.after = row.values;
@@ -134,7 +135,7 @@ final class Save implements WaitPolicy {
 
     @Override
     public boolean hasTurn(Set<String> rows) {
-        return database.refuses && rows.stream().allMatch(row -> memory.hasTurn(xid, database.qualify(row)));
+        return rows.stream().allMatch(row -> memory.hasTurn(xid, database.qualify(row)));
     }
 
     /**
@@ -145,13 +146,17 @@ final class Save implements WaitPolicy {
     public boolean admit(Conflict conflict) {
         String table = Names.normalize(imageTable);
         TableKeys keys = database.keys(queue.connection(), imageTable);
-        Set<String> unread = preparedSql == null ? Collections.emptySet() : unreadColumns(table, keys, conflict.rows());
-        boolean inspects = preparedSql == null ? database.maySaveValues(imageSql) : !unread.isEmpty();
-        RowsBeforeWait rows =
-                inspects ? RowsBeforeWait.of(conflict, table, keys, database.fingerprints) : RowsBeforeWait.UNKNOWN;
+        Optional<List<Write>> writes = preparedSql == null
+                ? database.guessWrites(imageSql)
+                : Optional.of(database.parser.parse(preparedSql).writes());
+        Set<String> unread =
+                unreadColumns(writesOf(writes.orElse(Collections.emptyList()), table), keys, conflict.rows());
+        RowsBeforeWait rows = writes.isPresent() && unread.isEmpty()
+                ? RowsBeforeWait.UNKNOWN
+                : RowsBeforeWait.of(conflict, table, keys, database.fingerprints);
         unread.removeIf(rows::isDecided);
         if (!unread.isEmpty()) {
-            warn("[" + Names.withoutValues(preparedSql) + "] does not queue for a locked row, because the holder may"
+            warn("A write to " + table + " does not queue for a locked row, because the holder may"
                     + " have changed " + String.join(", ", unread) + ", and this process has not read the old"
                     + " value. Load the row in this process first, or update it relatively, as in n = n - ?");
             return false;
@@ -161,9 +166,9 @@ final class Save implements WaitPolicy {
         return true;
     }
 
-    private Set<String> unreadColumns(String table, TableKeys keys, Set<String> lockKeys) {
+    private Set<String> unreadColumns(List<Write> writes, TableKeys keys, Set<String> lockKeys) {
         Set<String> unread = new TreeSet<>();
-        for (Write write : writesOf(database.parser.parse(preparedSql).writes(), table)) {
+        for (Write write : writes) {
             if (!write.savesValues()) {
                 continue;
             }
@@ -171,7 +176,7 @@ final class Save implements WaitPolicy {
                 RowHistory history =
                         history(write, keys, keys.identityOf(lockKey), Collections.emptyMap(), lockKeys.size());
                 write.assigned().stream()
-                        .filter(column -> write.effectOn(column) == Effect.VALUE && !history.hasRead(column))
+                        .filter(column -> write.effectOn(column, arguments) == Effect.VALUE && !history.hasRead(column))
                         .forEach(unread::add);
             }
         }
@@ -237,8 +242,8 @@ final class Save implements WaitPolicy {
                 Effect effect = strongestEffect(writes, column);
                 saves |= effect != Effect.HARMLESS && history.hasRead(column);
             }
-            if (saves && database.refuses) {
-                database.turns.saved(row.lockKey, history.loads());
+            if (saves) {
+                database.turns.saved(row.lockKey, history.loads(), database.refuses);
             }
             checkRow(writes, row, history);
             if (!history.isEmpty()) {
@@ -248,9 +253,9 @@ final class Save implements WaitPolicy {
         return pending;
     }
 
-    private static Effect strongestEffect(List<Write> writes, String column) {
+    private Effect strongestEffect(List<Write> writes, String column) {
         return writes.stream()
-                .map(write -> write.effectOn(column))
+                .map(write -> write.effectOn(column, arguments))
                 .max(Effect::compareTo)
                 .orElse(Effect.HARMLESS);
     }
@@ -266,7 +271,7 @@ final class Save implements WaitPolicy {
             Optional<Expectation> stale = history.contradicted(column, row.values.get(column), reloads)
                     .filter(read -> effect != Effect.CLOCK || recordsEvent(column, read));
             if (stale.isPresent()) {
-                lostUpdate(write.table, row, column, stale.get().load);
+                lostUpdate(write.table, row, history, column, stale.get().load);
                 return;
             }
             if (effect != Effect.CLOCK && !history.hasRead(column)) {
@@ -280,12 +285,17 @@ final class Save implements WaitPolicy {
         return read.value == Fingerprints.NULL && !RECURRING.matcher(column).find();
     }
 
-    private void lostUpdate(String table, Image.Row row, String column, Load load) throws SQLException {
+    private void lostUpdate(String table, Image.Row row, RowHistory history, String column, Load load)
+            throws SQLException {
         String change = describe(row, column) + " has changed since this transaction read it with ["
                 + Names.withoutValues(load.sql) + "]";
-        if (database.refuses || memory.hasWaited(xid) || Delays.callerOf(xid).delay() > 0) {
+        if (database.refuses || memory.hasWaited(xid) || Delays.callerOf(xid).isLongDelayed()) {
+            // Even with the default settings, the query takes turns from now on. Otherwise its saves would keep failing
+            // behind the writers that queue.
+            database.turns.saved(row.lockKey, history.loads(), true);
             memory.add(xid, database.qualify(table), Change.refused(row.identity));
-            throw refusal(change + ", and overwriting it would lose that update; run the transaction again");
+            throw refusal(change + ", and overwriting it would lose that update; run the transaction again,"
+                    + " or load the row again if this transaction has changed it indirectly");
         }
         local.reportAtCommit(() -> Hazard.LOST_UPDATE.report(
                 xid, change + ", and has been overwritten; set qiao.safe-defaults=true to refuse such writes"));
@@ -297,7 +307,7 @@ final class Save implements WaitPolicy {
             throw refusal(describe(row, column) + " may have changed while the statement waited in the lock queue, and"
                     + " this process has not read it; run the transaction again, and load the row where you save it");
         }
-        if (database.refuses && memory.hasForgotten(xid, database.qualify(table))) {
+        if (database.refuses && memory.hasForgotten(xid, database.qualify(table), column)) {
             throw refusal(
                     describe(row, column) + " cannot be checked for a lost update, because the starter has had to"
                             + " forget rows that this transaction has read; read fewer rows, or load the row just before its save");

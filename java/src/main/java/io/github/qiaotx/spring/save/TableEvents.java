@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.stream.Collectors;
 
 /**
  * The events of one table in one global transaction.
@@ -34,6 +35,20 @@ final class TableEvents {
     void add(Event event) {
         event.sequence = nextSequence++;
         events.add(event);
+    }
+
+    int count() {
+        return events.size();
+    }
+
+    /** Returns the columns that the events have read. */
+    Set<String> columns() {
+        return events.stream()
+                .filter(Read.class::isInstance)
+                .map(event -> ((Read) event).load)
+                .distinct()
+                .flatMap(load -> load.columns.stream())
+                .collect(Collectors.toSet());
     }
 
     /** Drops the older half of the events, and returns the size of those events. */

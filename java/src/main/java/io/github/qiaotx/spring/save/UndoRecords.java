@@ -34,7 +34,7 @@ final class UndoRecords {
         Set<String> changed = new HashSet<>();
         boolean found = false;
         for (SQLUndoLog entry : read(connection, xid)) {
-            if (!Names.normalize(entry.getTableName()).equals(table)) {
+            if (!withoutSchema(Names.normalize(entry.getTableName())).equals(withoutSchema(table))) {
                 continue;
             }
             if (entry.getSqlType() != SQLType.UPDATE) {
@@ -48,6 +48,11 @@ final class UndoRecords {
             }
         }
         return found ? Optional.of(changed) : Optional.empty();
+    }
+
+    /** Drops the schema, which the Go SDK always names on PostgreSQL. */
+    private static String withoutSchema(String table) {
+        return table.substring(table.lastIndexOf('.') + 1);
     }
 
     /** Compares the columns of the before image, from which the Go SDK has dropped the unchanged ones. */

@@ -26,6 +26,9 @@ public final class HeadMapHook implements RpcHook {
         }
         if (request.getBody() instanceof RegisterTMRequest) {
             hello(TmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_CLT_RESULT, request);
+            // This client has no processor for the responses to keep-alives, and would log an error for each.
+            TmNettyRemotingClient tm = TmNettyRemotingClient.getInstance();
+            tm.registerProcessor(MessageType.TYPE_GLOBAL_LOCK_QUERY_RESULT, new HeadMapReader(tm), null);
         } else if (request.getBody() instanceof RegisterRMRequest) {
             hello(RmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_RM_RESULT, request);
         } else if (Coordinator.serves(address)) {

@@ -13,8 +13,8 @@ import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
 import org.apache.seata.core.rpc.processor.RemotingProcessor;
 
 /**
- * Reads the head maps of responses, which Seata does not pass to any hook. This class processes only the response to a
- * connection's registration. At that point it adds an observer to the connection's Netty pipeline, so that Seata's own
+ * Reads the head maps of responses, which Seata does not pass to any hook. This class processes only the responses to
+ * keep-alives and to a connection's registration. At the registration it adds an observer to the connection's Netty pipeline, so that Seata's own
  * processors still handle all other messages.
  */
 final class HeadMapReader implements RemotingProcessor {

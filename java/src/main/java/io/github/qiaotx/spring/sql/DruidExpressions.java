@@ -1,11 +1,14 @@
 package io.github.qiaotx.spring.sql;
 
 import com.alibaba.druid.sql.ast.SQLExpr;
+import com.alibaba.druid.sql.ast.expr.SQLBetweenExpr;
 import com.alibaba.druid.sql.ast.expr.SQLBinaryOpExpr;
 import com.alibaba.druid.sql.ast.expr.SQLCaseExpr;
 import com.alibaba.druid.sql.ast.expr.SQLCastExpr;
 import com.alibaba.druid.sql.ast.expr.SQLIdentifierExpr;
+import com.alibaba.druid.sql.ast.expr.SQLInListExpr;
 import com.alibaba.druid.sql.ast.expr.SQLMethodInvokeExpr;
+import com.alibaba.druid.sql.ast.expr.SQLNotExpr;
 import com.alibaba.druid.sql.ast.expr.SQLPropertyExpr;
 import com.alibaba.druid.sql.ast.expr.SQLQueryExpr;
 import com.alibaba.druid.sql.ast.expr.SQLUnaryExpr;
@@ -16,6 +19,7 @@ import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
+import java.util.OptionalInt;
 import java.util.function.Predicate;
 import java.util.regex.Pattern;
 
@@ -24,6 +28,8 @@ final class DruidExpressions {
     private static final Pattern CLOCK = Pattern.compile(
             "(now|sysdate|curdate|current_(timestamp|date|time)|(utc|unix)_timestamp|localtimestamp)\\s*(\\(\\d?\\))?",
             Pattern.CASE_INSENSITIVE);
+
+    private static final String NULL_DEFAULTS = "coalesce|ifnull|nvl";
 
     private DruidExpressions() {}
 
@@ -57,7 +63,7 @@ final class DruidExpressions {
         if (function.matches("jsonb?_(set|replace)")) {
             return !contains(operands.get(operands.size() - 1), DruidExpressions::readsRow);
         }
-        if (function.matches("coalesce|ifnull|nvl")) {
+        if (function.matches(NULL_DEFAULTS)) {
             return mayYieldArgument(operands.get(0));
         }
         if (function.equals("if")) {
@@ -67,6 +73,17 @@ final class DruidExpressions {
             return results((SQLCaseExpr) expression).stream().anyMatch(DruidExpressions::mayYieldArgument);
         }
         return contains(expression, DruidExpressions::isArgument) && !contains(expression, DruidExpressions::readsRow);
+    }
+
+    /** Returns the JDBC index of the parameter in {@code COALESCE(?, n)}, which leaves n alone if it is null. */
+    static OptionalInt optionalParameter(SQLExpr expression) {
+        List<SQLExpr> operands = operands(expression);
+        return functionName(expression).matches(NULL_DEFAULTS)
+                        && operands.size() == 2
+                        && isParameter(operands.get(0))
+                        && readsRow(operands.get(1))
+                ? OptionalInt.of(((SQLVariantRefExpr) operands.get(0)).getIndex() + 1)
+                : OptionalInt.empty();
     }
 
     static boolean isParameter(SQLExpr expression) {
@@ -102,12 +119,22 @@ final class DruidExpressions {
         if (expression instanceof SQLUnaryExpr) {
             return Collections.singletonList(((SQLUnaryExpr) expression).getExpr());
         }
+        if (expression instanceof SQLNotExpr) {
+            return Collections.singletonList(((SQLNotExpr) expression).getExpr());
+        }
+        if (expression instanceof SQLInListExpr) {
+            return Collections.singletonList(((SQLInListExpr) expression).getExpr());
+        }
+        if (expression instanceof SQLBetweenExpr) {
+            return Collections.singletonList(((SQLBetweenExpr) expression).getTestExpr());
+        }
         if (expression instanceof SQLCastExpr) {
             return Collections.singletonList(((SQLCastExpr) expression).getExpr());
         }
         if (expression instanceof SQLCaseExpr) {
             List<SQLExpr> operands = results((SQLCaseExpr) expression);
             ((SQLCaseExpr) expression).getItems().forEach(item -> operands.add(item.getConditionExpr()));
+            operands.add(((SQLCaseExpr) expression).getValueExpr()); // may be null, which has no operands
             return operands;
         }
         return Collections.emptyList();

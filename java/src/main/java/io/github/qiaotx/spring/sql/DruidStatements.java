@@ -2,11 +2,13 @@ package io.github.qiaotx.spring.sql;
 
 import com.alibaba.druid.sql.SQLUtils;
 import com.alibaba.druid.sql.ast.SQLExpr;
+import com.alibaba.druid.sql.ast.SQLName;
 import com.alibaba.druid.sql.ast.SQLStatement;
 import com.alibaba.druid.sql.ast.expr.SQLAllColumnExpr;
 import com.alibaba.druid.sql.ast.expr.SQLBinaryOpExpr;
 import com.alibaba.druid.sql.ast.expr.SQLBinaryOperator;
 import com.alibaba.druid.sql.ast.expr.SQLIdentifierExpr;
+import com.alibaba.druid.sql.ast.expr.SQLInListExpr;
 import com.alibaba.druid.sql.ast.expr.SQLPropertyExpr;
 import com.alibaba.druid.sql.ast.expr.SQLValuableExpr;
 import com.alibaba.druid.sql.ast.expr.SQLVariantRefExpr;
@@ -76,14 +78,14 @@ final class DruidStatements {
     }
 
     private static Optional<Write> write(SQLStatement statement, boolean prepared) {
-        Map<String, Effect> assigned = new HashMap<>();
+        Map<String, SQLExpr> assigned = new HashMap<>();
         SQLTableSource table;
         SQLExpr where = null;
         if (statement instanceof SQLUpdateStatement) {
             table = ((SQLUpdateStatement) statement).getTableSource();
             where = ((SQLUpdateStatement) statement).getWhere();
             for (SQLUpdateSetItem item : ((SQLUpdateStatement) statement).getItems()) {
-                assigned.put(columnName(item.getColumn()), DruidExpressions.effectOf(item.getValue(), prepared));
+                assigned.put(columnName(item.getColumn()), item.getValue());
             }
         } else if (statement instanceof SQLDeleteStatement) {
             SQLDeleteStatement delete = (SQLDeleteStatement) statement;
@@ -94,28 +96,37 @@ final class DruidStatements {
             table = ((MySqlInsertStatement) statement).getTableSource();
             for (SQLExpr item : ((MySqlInsertStatement) statement).getDuplicateKeyUpdate()) {
                 SQLBinaryOpExpr assignment = (SQLBinaryOpExpr) item;
-                assigned.put(
-                        columnName(assignment.getLeft()), DruidExpressions.effectOf(assignment.getRight(), prepared));
+                assigned.put(columnName(assignment.getLeft()), assignment.getRight());
             }
         } else {
             return Optional.empty();
         }
-        if (!(table instanceof SQLExprTableSource)) {
+        if (!isTable(table)) {
             return Optional.empty();
         }
         DruidStatements converter = new DruidStatements(table, new ArrayList<>());
         converter.addEqualities(where);
         Source target = converter.sources.get(0);
         Write write = new Write(target.table, target.equalities, statement instanceof SQLDeleteStatement);
-        write.assign(assigned);
+        Map<String, Effect> effects = new HashMap<>();
+        assigned.forEach((column, value) -> {
+            effects.put(column, DruidExpressions.effectOf(value, prepared));
+            DruidExpressions.optionalParameter(value).ifPresent(index -> write.optionalParameters.put(column, index));
+        });
+        write.assign(effects);
         return Optional.of(write);
+    }
+
+    /** Returns whether a source is a single table, and not a join, a subquery or a function. */
+    private static boolean isTable(SQLTableSource source) {
+        return source instanceof SQLExprTableSource && ((SQLExprTableSource) source).getExpr() instanceof SQLName;
     }
 
     private void addSources(SQLTableSource from) {
         if (from instanceof SQLJoinTableSource) {
             addSources(((SQLJoinTableSource) from).getLeft());
             addSources(((SQLJoinTableSource) from).getRight());
-        } else if (from instanceof SQLExprTableSource) {
+        } else if (isTable(from)) {
             String table = Names.normalize(((SQLExprTableSource) from).getExpr().toString());
             sources.add(new Source(table, from.getAlias() == null ? null : Names.normalize(from.getAlias())));
         } else {
@@ -124,6 +135,12 @@ final class DruidStatements {
     }
 
     private void addEqualities(SQLExpr condition) {
+        if (condition instanceof SQLInListExpr) {
+            SQLInListExpr list = (SQLInListExpr) condition;
+            if (!list.isNot() && list.getTargetList().size() == 1) {
+                addEquality(column(list.getExpr()), list.getTargetList().get(0));
+            }
+        }
         if (!(condition instanceof SQLBinaryOpExpr)) {
             return;
         }

@@ -36,6 +36,9 @@ public final class Write {
     public final String table;
     public final Equalities equalities;
 
+    /** For each assignment like {@code n = COALESCE(?, n)}, the JDBC index of its parameter. */
+    final Map<String, Integer> optionalParameters = new HashMap<>();
+
     private final Map<String, Effect> effects = new HashMap<>();
     private final boolean delete;
     private boolean versioned;
@@ -70,7 +73,12 @@ public final class Write {
                 || AUDIT.matcher(column).matches();
     }
 
-    public Effect effectOn(String column) {
+    /** Returns the effect on a column, given the statement's parameters as far as they are known. */
+    public Effect effectOn(String column, Map<Integer, Object> arguments) {
+        Integer optional = optionalParameters.get(column);
+        if (optional != null && arguments.containsKey(optional) && arguments.get(optional) == null) {
+            return Effect.HARMLESS;
+        }
         if (delete) {
             return AUDIT.matcher(column).matches() ? Effect.HARMLESS : Effect.CONSTANT;
         }
@@ -80,10 +88,6 @@ public final class Write {
     /** Returns the columns that the statement assigns. A delete has none. */
     public Set<String> assigned() {
         return effects.keySet();
-    }
-
-    public boolean isDelete() {
-        return delete;
     }
 
     /** Returns whether the statement tests and advances a version column, as optimistic locking does. */

@@ -31,11 +31,38 @@ public final class Proxies {
         return type.cast(Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, withIdentity(handler)));
     }
 
-    /** Like {@link #create}, but the proxy also has the other public interfaces of a target, such as a driver's. */
+    /**
+     * Returns a stand-in for a target, with all of its public interfaces. It equals the target, because Spring compares
+     * the connection that a statement returns with the connection of the transaction.
+     */
     public static <T> T intercept(T target, Class<T> type, InvocationHandler handler) {
         Class<?> original = target.getClass();
-        return type.cast(
-                Proxy.newProxyInstance(original.getClassLoader(), INTERFACES.get(original), withIdentity(handler)));
+        return type.cast(Proxy.newProxyInstance(
+                original.getClassLoader(), INTERFACES.get(original), new StandIn(target, handler)));
+    }
+
+    /** Returns the target of a result of {@link #intercept}, and any other object unchanged. */
+    public static Object targetOf(Object proxy) {
+        Object handler = proxy instanceof Proxy ? Proxy.getInvocationHandler(proxy) : null;
+        return handler instanceof StandIn ? ((StandIn) handler).target : proxy;
+    }
+
+    private static final class StandIn implements InvocationHandler {
+        final Object target;
+        private final InvocationHandler handler;
+
+        StandIn(Object target, InvocationHandler handler) {
+            this.target = target;
+            this.handler = handler;
+        }
+
+        @Override
+        public Object invoke(Object proxy, Method method, Object[] arguments) throws Throwable {
+            if (AopUtils.isEqualsMethod(method)) {
+                return target.equals(targetOf(arguments[0]));
+            }
+            return handler.invoke(proxy, method, arguments);
+        }
     }
 
     /** Returns a proxy that passes a target's calls through an advice. It extends the target's class if possible. */

@@ -32,18 +32,22 @@ class ReadMemoryTest {
         assertThat(remembers("running", 1)).isTrue();
         assertThat(remembers("other999", 1)).isTrue();
         assertThat(remembers("other0", 1)).isFalse();
-        assertThat(memory.hasForgotten("other0", TABLE)).isTrue();
+        assertThat(memory.hasForgotten("other0", TABLE, "n")).isTrue();
     }
 
     @Test
     void aLargeJobKeepsItsLatestRowsAndSparesSmallTransactions() {
         read("small", 1);
+        memory.add("running job", "settings", Events.read(Events.load(1, false), this, 1, 10));
         for (int id = 0; id < 10_000; id++) {
             read("running job", id);
             assertThat(remembers("running job", id)).isTrue();
         }
         assertThat(remembers("running job", 0)).isFalse();
         assertThat(remembers("small", 1)).isTrue();
+        assertThat(memory.hasForgotten("running job", TABLE, "n")).isTrue();
+        assertThat(memory.hasForgotten("running job", TABLE, "state")).isFalse();
+        assertThat(memory.hasForgotten("running job", "settings", "n")).isFalse();
     }
 
     @Test
@@ -57,7 +61,8 @@ class ReadMemoryTest {
             assertThat(memory.size()).isLessThanOrEqualTo(CAPACITY);
 
             Map.Entry<String, Long> earlier = reads.get(random.nextInt(reads.size()));
-            assertThat(remembers(earlier.getKey(), earlier.getValue()) || memory.hasForgotten(earlier.getKey(), TABLE))
+            assertThat(remembers(earlier.getKey(), earlier.getValue())
+                            || memory.hasForgotten(earlier.getKey(), TABLE, "n"))
                     .isTrue();
         }
         reads.forEach(read -> memory.end(read.getKey()));

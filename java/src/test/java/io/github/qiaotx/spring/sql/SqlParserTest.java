@@ -8,6 +8,7 @@ import io.github.qiaotx.spring.sql.Write.Effect;
 import java.sql.ResultSetMetaData;
 import java.sql.SQLException;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -51,6 +52,8 @@ class SqlParserTest {
                 "UPDATE t SET n = IFNULL(n, 0) + ? WHERE id = ?                   | n          | HARMLESS",
                 "UPDATE t SET n = GREATEST(n - ?, 0) WHERE id = ?                 | n          | HARMLESS",
                 "UPDATE t SET state = IF(n - ? = 0, 'out', 'in') WHERE id = ?     | state      | HARMLESS",
+                "UPDATE t SET flag = NOT flag WHERE id = 1                        | flag       | HARMLESS",
+                "UPDATE t SET state = CASE n WHEN 0 THEN 1 ELSE 2 END             | state      | HARMLESS",
                 "UPDATE t SET total = price * ? WHERE id = ?                      | total      | HARMLESS",
                 "UPDATE t SET n = ? WHERE id = ? AND n = ?                        | n          | HARMLESS",
                 "UPDATE t SET n = ? WHERE id = ?                                  | other      | HARMLESS",
@@ -60,7 +63,7 @@ class SqlParserTest {
                 "INSERT INTO t VALUES (?, ?) ON DUPLICATE KEY UPDATE n = n + VALUES(n) | n     | HARMLESS"
             })
     void classifiesAssignments(String sql, String column, Effect effect) {
-        assertThat(parser.parse(sql).writes().get(0).effectOn(column)).isEqualTo(effect);
+        assertThat(parser.parse(sql).writes().get(0).effectOn(column, Map.of())).isEqualTo(effect);
     }
 
     @ParameterizedTest
@@ -77,8 +80,17 @@ class SqlParserTest {
     }
 
     @Test
+    void aNullArgumentOfCoalesceLeavesItsColumnAlone() {
+        Write write =
+                parser.parse("UPDATE t SET m = ?, n = COALESCE(?, n)").writes().get(0);
+        assertThat(write.effectOn("n", Collections.singletonMap(2, null))).isEqualTo(Effect.HARMLESS);
+        assertThat(write.effectOn("n", Map.of(2, 7))).isEqualTo(Effect.VALUE);
+    }
+
+    @Test
     void numbersTheParametersOfEqualities() {
-        Write write = parser.parse("UPDATE t SET n = ? WHERE (a = ? AND b > ?) AND ? = t.c AND d = 'x'")
+        Write write = parser.parse(
+                        "UPDATE t SET n = ? WHERE (a = ? AND b > ?) AND ? = t.c AND d IN ('x') AND e NOT IN (1)")
                 .writes()
                 .get(0);
         assertThat(write.equalities.values(Map.of(1, "n", 2, "a", 3, "b", 4, "c")))

@@ -1,0 +1,19 @@
+package io.github.qiaotx.spring;
+
+import java.sql.SQLTransactionRollbackException;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.dao.ConcurrencyFailureException;
+
+/** Translates the refused saves that Spring does not see, because MyBatis-Plus runs its batches in its own session. */
+final class ConcurrencyFailures {
+    private ConcurrencyFailures() {}
+
+    /** Returns Spring's exception for one of MyBatis that a refused save has caused, and any other one unchanged. */
+    static Exception translate(Exception e) {
+        Throwable cause = NestedExceptionUtils.getMostSpecificCause(e);
+        // A database's own serialization failure has an error code.
+        boolean refused = cause instanceof SQLTransactionRollbackException
+                && ((SQLTransactionRollbackException) cause).getErrorCode() == 0;
+        return refused ? new ConcurrencyFailureException(cause.getMessage(), e) : e;
+    }
+}
