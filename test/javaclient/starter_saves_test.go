@@ -75,6 +75,7 @@ func TestLoadAndSave(t *testing.T) {
 				t.Run("safe, with open-in-view and without the queue", func(t *testing.T) {
 					service := savesTest{startQueueTest(t, s, "-Dqiao.safe-defaults=true", "-Dqiao.lock-wait=0"), &lastItem}
 					t.Run("refusal", service.testLostUpdateIsRefused)
+					t.Run("Seata's repetitions", service.testRepetitionsAreChecked)
 					t.Run("open-in-view", service.testOpenInViewIsRefused)
 				})
 			}
@@ -289,6 +290,26 @@ func (s savesTest) testLostUpdateIsRefused(t *testing.T) {
 			require.NoError(t, s.sale(t.Context(), style, id, ""), "the retry")
 			s.expectPieces(t, id, 94)
 		})
+	}
+}
+
+// testRepetitionsAreChecked needs a service without the queue. An autocommit write of an undecided value passes the
+// check and meets the holder's lock. Seata then repeats the write, after the holder has rolled back.
+func (s savesTest) testRepetitionsAreChecked(t *testing.T) {
+	conflicts := func() uint64 {
+		overview, err := s.operator.Overview(t.Context())
+		assert.NoError(t, err)
+		return overview.Conflicts
+	}
+	for _, write := range []string{"UPDATE item SET n = 94 WHERE id = ?", "DELETE FROM item WHERE id = ?"} {
+		id := s.newItem(t)
+		holder, tx := s.holdInGo(t, takePieces(id, 5)), s.begin(t)
+		before := conflicts()
+		done := s.run(t, tx, withArguments("SELECT n FROM item WHERE id = ?", id), withArguments(write, id))
+		require.Eventually(t, func() bool { return conflicts() > before }, patience, tick)
+		require.NoError(t, holder.Rollback(t.Context()))
+		require.Error(t, (<-done).err, write)
+		s.expectPieces(t, id, 100)
 	}
 }
 

@@ -95,14 +95,15 @@ final class Save implements WaitPolicy {
         }
         String table = Names.normalize(spelled.get());
         boolean locking = sql.endsWith("FOR UPDATE");
+        boolean hasRun = executedIn == local.attempt(); // after a rollback, Seata is repeating the write
         // The after image of an upsert has FOR UPDATE too. Seata supports upserts only as prepared statements.
-        if (changes.containsKey(table) && (!locking || preparedSql != null)) {
+        if (hasRun && changes.containsKey(table) && (!locking || preparedSql != null)) {
             return readAfterImage(changes.remove(table), spelled.get(), query);
         }
         if (!locking) {
             return query.run();
         }
-        if (executedIn == local.attempt()) { // otherwise Seata has rolled back, and is repeating the write
+        if (hasRun) {
             beforeWait = null;
         }
         executedIn = null;
