@@ -194,7 +194,7 @@
   java: One process loads a row, and another saves it.
   where: [{callee: [Java]}]
   fails: [stale-save, stale-upsert, stale-save-elsewhere-*]
-  sometimes: [stale-delete, stale-save-of-price, stale-save-retried, stale-redemption-by-time, hermitage-P4]
+  sometimes: [stale-delete, stale-save-of-price, stale-save-retried, stale-save-across-processes-*, stale-redemption-by-time, hermitage-P4]
   failure: &lost-update the anomaly has occurred|the database has 1\d\d|both transactions have committed|the books are off
 
 - case: Java code that saves a value from before a reload, or from an expression, a generated column or a missing row

@@ -5,13 +5,15 @@ package contract
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 )
 
 // indirectSaves has the lost updates in which the query does not simply return the column that the write replaces.
 var indirectSaves = []scenario{
 	{name: "stale-save-of-json-member", states: checkedWrites, run: saveOfAJSONMemberLosesNoSale},
 	{name: "stale-save-of-generated-column", states: checkedWrites, run: saveOfAGeneratedValueLosesNoSale},
-	{name: "stale-save-after-inner-transaction", states: lockFailures, only: goCaller, run: saveLosesNoInnerTransaction},
+	{name: "stale-save-after-inner-transaction", states: lockFailures, only: goCaller, run: saveLosesNoInnerTransaction(0)},
+	{name: "stale-save-across-processes-after-inner-transaction", states: lockFailures, only: goCaller, run: saveLosesNoInnerTransaction(1)},
 	{name: "stale-redemption-by-time", states: checkedWrites, run: voucherIsRedeemedOnce(
 		"SELECT id, used_at FROM voucher WHERE id = ? AND used_at IS NULL", "UPDATE voucher SET used_at = CURRENT_TIMESTAMP WHERE id = ?")},
 	{name: "stale-redemption-after-count", states: checkedWrites, run: voucherIsRedeemedOnce(
@@ -52,15 +54,18 @@ func saveOfAGeneratedValueLosesNoSale(r *run) {
 		"UPDATE "+table+" SET stock = stock - 30 WHERE id = ?", "UPDATE "+table+" SET stock = 115 WHERE id = ?")
 }
 
-// saveLosesNoInnerTransaction sells in a transaction with RequiresNew. If the load has locked the row, that sale fails.
-func saveLosesNoInnerTransaction(r *run) {
-	outer := r.begin()
-	r.expectRead(r.value(outer.read(loadStock, r.id)), 100)
-	begin := command{Op: opGlobal, Name: "inner", TimeoutMillis: longTimeout.Milliseconds(), RequiresNew: true}
-	sold := outer.block(begin, func(*session) error { return outer.write(takeStock, r.id) })
-	saved := outer.save(executing(saveStock, r.id))
-	r.expectStored(r.stockDB, loadStock, 100-ifCommitted(sold, 30)+ifCommitted(saved, 10))
-	r.expectOneWinner(saved, sold)
+// saveLosesNoInnerTransaction loads in the given replica, sells in a transaction with RequiresNew, and saves in the first
+// replica. If the load has locked the row, that sale fails.
+func saveLosesNoInnerTransaction(replica int) func(*run) {
+	return func(r *run) {
+		outer := r.begin()
+		r.must(outer.callAt(r.replicaURL(replica), r.reading(querying(new(atomic.Int64), loadStock, r.id))))
+		begin := command{Op: opGlobal, Name: "inner", TimeoutMillis: longTimeout.Milliseconds(), RequiresNew: true}
+		sold := outer.block(begin, func(*session) error { return outer.write(takeStock, r.id) })
+		saved := outer.save(executing(saveStock, r.id))
+		r.expectStored(r.stockDB, loadStock, 100-ifCommitted(sold, 30)+ifCommitted(saved, 10))
+		r.expectOneWinner(saved, sold)
+	}
 }
 
 // voucherIsRedeemedOnce lets two callers run redeem if the query isOpen returns anything but 0.
