@@ -78,6 +78,9 @@ func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 			go func() { ofGo <- sell(s.inGo, *hotGo, "transactional") }()
 			beside := sell(service, *hotCallers, style)
 			fmt.Printf("%-13s %-7s  alone %-28s beside Go %-28s Go %s\n", style, serviceNames[i], alone, beside, <-ofGo)
+			if failures := slices.Concat(alone.failures, beside.failures); i == 1 && len(failures) > 0 {
+				fmt.Printf("  the first failure: %.400v\n", failures[0])
+			}
 			s.checkBooks(b)
 		}
 	}

@@ -73,6 +73,7 @@ final class Loading implements WaitPolicy {
         return database.parser
                 .parse(sql)
                 .query()
+                .filter(query -> query.isLocking() || query.selectsColumns())
                 .filter(query -> !Stack.has(Loading::isSavingMethod))
                 .map(query -> new Loading(database, local, xid, sql, query, arguments));
     }

@@ -4,6 +4,7 @@ import java.sql.ResultSetMetaData;
 import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.stream.Collectors;
 
 /** A parsed {@code SELECT}: its tables, and the origin of each column of its result. */
@@ -47,6 +48,11 @@ public final class Query {
     /** Returns whether the query has {@code FOR UPDATE}. */
     public boolean isLocking() {
         return locking;
+    }
+
+    /** Returns whether the select list has a table's column, and not only expressions such as {@code COUNT(*)}. */
+    public boolean selectsColumns() {
+        return items.stream().anyMatch(Objects::nonNull);
     }
 
     /** Returns the origin of each column of a result. An element is null if it is not simply a table's column. */

@@ -104,6 +104,20 @@ class SqlParserTest {
                 .containsExactly("a", "db.b");
     }
 
+    @ParameterizedTest
+    @CsvSource(
+            delimiter = '|',
+            value = {
+                "SELECT COUNT(*) FROM t WHERE n > 0 | false",
+                "SELECT 1, n + 1 FROM t             | false",
+                "SELECT COUNT(*), n FROM t          | true",
+                "SELECT * FROM t                    | true",
+                "SELECT x.* FROM t x                | true"
+            })
+    void findsWhetherAQuerySelectsColumns(String sql, boolean selects) {
+        assertThat(parser.parse(sql).query().orElseThrow().selectsColumns()).isEqualTo(selects);
+    }
+
     /** Each column of the driver's result is given as "table.name", and each origin as "alias.name" or "-". */
     @ParameterizedTest
     @CsvSource(
