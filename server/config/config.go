@@ -131,6 +131,19 @@ type Config struct {
 	// UndoDeletePeriod is the interval between cleanups.
 	UndoSaveDays     int
 	UndoDeletePeriod time.Duration
+
+	// inlinePasswords is nil unless Seata's file has passwords: see InlinePassword. It is a pointer, so that a Config
+	// is comparable, and printing it shows no password.
+	inlinePasswords *map[string]string
+}
+
+// InlinePassword returns the password that Seata's application.yml gives in place of a setting such as
+// "store.db.password-file", or "" if it gives none. The password file takes precedence.
+func (c *Config) InlinePassword(fileSetting string) string {
+	if c.inlinePasswords == nil {
+		return ""
+	}
+	return (*c.inlinePasswords)[fileSetting]
 }
 
 // DB holds the settings of a store in an SQL database.

@@ -344,7 +344,7 @@ func FuzzParseFile(f *testing.F) {
 	f.Add([]byte("- a\n- b"))
 	f.Fuzz(func(_ *testing.T, content []byte) {
 		l := &Loaded{Config: Default(), origin: make(map[string]string)}
-		_ = l.applyFile("fuzzed", content, Settings(&l.Config))
+		_ = l.applyFile("fuzzed", content, Settings(&l.Config), nil)
 	})
 }
 

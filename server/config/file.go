@@ -29,8 +29,9 @@ const maxDepth = 16
 // maxErrors limits the output, and the time spent searching for similar names, if the file belongs to another program.
 const maxErrors = 100
 
-// applyFile applies the settings in the YAML text content. path names the file in messages.
-func (l *Loaded) applyFile(path string, content []byte, settings []Setting) error {
+// applyFile applies the settings in the YAML text content. path names the file in messages, and environ is
+// Sources.Environ.
+func (l *Loaded) applyFile(path string, content []byte, settings []Setting, environ []string) error {
 	content, err := textfile.Decode(content)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -46,6 +47,13 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 	}
 
 	names := targetsByName(settings)
+	if slices.ContainsFunc(entries, fileEntry.isSeatas) {
+		l.seata = &seataFile{path: path, entries: entries, names: names}
+		entries, err = l.translateSeataFile(environ)
+		if err != nil {
+			return err
+		}
+	}
 	entries = l.interpretServerPort(path, entries, names)
 	lineBySetting := make(map[string]int)
 	var errs []error
@@ -59,11 +67,7 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 		}
 		target, ok := names[canonicalKey(e.key)]
 		if !ok {
-			if suggestion, ok := closestName(e.key, displayNames(names)); ok {
-				fail(e, "there is no setting %q; did you mean %q?", e.key, suggestion)
-			} else {
-				fail(e, "there is no setting %q; \"qiao server --print-config\" lists all", e.key)
-			}
+			fail(e, "%w", unknownKey(e.key, names))
 			continue
 		}
 		if line, isDuplicate := lineBySetting[target.settingKey]; isDuplicate {
@@ -77,6 +81,14 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// unknownKey returns the error for a key that is not among names.
+func unknownKey(key string, names map[string]fileTarget) error {
+	if suggestion, ok := closestName(key, displayNames(names)); ok {
+		return fmt.Errorf("there is no setting %q; did you mean %q?", key, suggestion)
+	}
+	return fmt.Errorf("there is no setting %q; \"qiao server --print-config\" lists all", key)
 }
 
 // maxSettingBytes limits the size of a file, not counting comment lines. Parsed YAML takes a hundred times as much

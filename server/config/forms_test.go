@@ -11,7 +11,7 @@ import (
 func TestEveryListAndDurationInItsForms(t *testing.T) {
 	l := &Loaded{origin: map[string]string{}}
 	settings := Settings(&l.Config)
-	apply := func(text string) error { return l.applyFile("f", []byte("\ufeff"+text+"\r\n"), settings) }
+	apply := func(text string) error { return l.applyFile("f", []byte("\ufeff"+text+"\r\n"), settings, nil) }
 	for _, s := range settings {
 		var forms map[string]string
 		switch {

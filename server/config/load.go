@@ -41,6 +41,8 @@ type Loaded struct {
 	portWarning, portOrigin string
 	// consolePort is the value of server.port if that is one of Seata's console ports.
 	consolePort int
+	// seata is nil unless the file was written for Seata's server.
+	seata *seataFile
 }
 
 // FileEnv names the environment variable that holds the path of the file.
@@ -57,7 +59,8 @@ const TokenEnv = envPrefix + "TOKEN"
 // the flags, in that order.
 //
 // An invalid value, or an unknown key in the file, is an error that names its location. An unknown environment variable
-// with the prefix QIAO_ causes only a warning, because an orchestrator may set variables with that prefix.
+// with the prefix QIAO_ causes only a warning, because an orchestrator may set variables with that prefix. So does a
+// key of Seata's application.yml that is safe to ignore.
 func Load(src Sources) (*Loaded, error) {
 	l := &Loaded{Config: Default(), origin: make(map[string]string)}
 	settings := Settings(&l.Config)
@@ -77,7 +80,7 @@ func Load(src Sources) (*Loaded, error) {
 	}
 	l.File = file
 	if file != "" {
-		if err := l.readFile(file, settings); err != nil {
+		if err := l.readFile(file, settings, src.Environ); err != nil {
 			return nil, err
 		}
 	}
@@ -94,6 +97,11 @@ func Load(src Sources) (*Loaded, error) {
 		}
 	}
 
+	if l.seata != nil {
+		if err := l.reviewSeataFile(); err != nil {
+			return nil, err
+		}
+	}
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
@@ -208,12 +216,12 @@ func (l *Loaded) Print(w io.Writer) error {
 	return err
 }
 
-func (l *Loaded) readFile(path string, settings []Setting) error {
+func (l *Loaded) readFile(path string, settings []Setting, environ []string) error {
 	content, err := bounded.Text.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("configuration file: %w", err)
 	}
-	return l.applyFile(path, content, settings)
+	return l.applyFile(path, content, settings, environ)
 }
 
 // Origin returns the source of a key's value: "default", or the location in a file or centre, the environment variable

@@ -40,7 +40,7 @@ func (l *Loaded) interpretServerPort(path string, entries []fileEntry, names map
 	case err != nil: // Set reports the invalid value later
 	case listenIndex >= 0:
 		l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s %d is ignored, as %s in line %d says where this server listens; "+
-			"it has no console, and serves HTTP on the same port", origin, e.key, port, entries[listenIndex].key, entries[listenIndex].line))
+			"it serves its console on the same port", origin, e.key, port, entries[listenIndex].key, entries[listenIndex].line))
 		return slices.Delete(entries, portIndex, portIndex+1)
 	case port >= firstConsolePort && port <= lastConsolePort:
 		e.value = strconv.Itoa(port + servicePortOffset)

@@ -93,7 +93,7 @@ func (c *Config) validateRegistry() error {
 	registries := []struct{ kind, section, address, addressExample, user, password string }{
 		{"etcd3", "etcd3", c.Etcd.ServerAddr, "http://host:port", c.Etcd.Username, c.Etcd.PasswordFile},
 		{"zk", "zk", c.ZooKeeper.ServerAddr, "host:port", c.ZooKeeper.Username, c.ZooKeeper.PasswordFile},
-		{"redis", "redis", c.RedisRegistry.ServerAddr, "host:port", "", ""}, // Redis allows a password without a user.
+		{"redis", "redis", c.RedisRegistry.ServerAddr, "host:port", "", ""},
 		{"nacos", "nacos", c.Nacos.ServerAddr, "host:port", c.Nacos.Username, c.Nacos.PasswordFile},
 		{"consul", "consul", c.Consul.ServerAddr, "host:port", "", ""},
 		{"eureka", "eureka", c.Eureka.ServiceURL, "http://host:8761/eureka", c.Eureka.Username, c.Eureka.PasswordFile},
@@ -111,10 +111,11 @@ func (c *Config) validateRegistry() error {
 			continue
 		}
 		knownType = true
+		hasPassword := r.password != "" || c.InlinePassword("registry."+r.section+".password-file") != ""
 		switch {
 		case r.address == "":
 			return fmt.Errorf("registry.%s is missing: it says where the registry is, as %s", key, r.addressExample)
-		case (r.user == "") != (r.password == ""):
+		case r.kind != "redis" && (r.user != "") != hasPassword: // Redis allows a password without a user.
 			return fmt.Errorf("registry.%s.username and registry.%s.password-file: give both or neither", r.section, r.section)
 		}
 	}

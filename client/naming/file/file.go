@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/internal/bounded"
+	"github.com/qiao-tx/qiao/internal/placeholder"
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
@@ -205,9 +206,18 @@ func (s *Settings) Get(key string) string {
 	keyInFile, value := s.find(key, "")
 	value, ok := s.expandPlaceholders(value)
 	if !ok {
-		slog.Warn("a placeholder in Seata's settings has no value; "+placeholderRemedy, "file", s.path, "key", keyInFile)
+		slog.Warn("a placeholder in Seata's settings has no value; "+placeholder.Remedy, "file", s.path, "key", keyInFile)
 	}
 	return value
+}
+
+// expandPlaceholders returns value with its placeholders replaced. If a placeholder has no value, it returns value
+// unchanged and false. Settings that do not come from a file are never expanded.
+func (s *Settings) expandPlaceholders(value string) (string, bool) {
+	if !s.fromFile {
+		return value, true
+	}
+	return placeholder.Source{Env: os.LookupEnv, Keys: s.values, HOCON: s.hocon}.Expand(value)
 }
 
 // Literal is like Get, but leaves placeholders as they are written.
@@ -299,7 +309,7 @@ func (s *Settings) checkValue(key, value string) error {
 		return nil
 	}
 	if s.fromFile {
-		return fmt.Errorf("%w %s: %s is %q: a placeholder has no value; %s", ErrConfig, s.path, key, value, placeholderRemedy)
+		return fmt.Errorf("%w %s: %s is %q: a placeholder has no value; %s", ErrConfig, s.path, key, value, placeholder.Remedy)
 	}
 	return fmt.Errorf("%w %s: %s is %q: placeholders are not replaced here; write the value itself", ErrConfig, s.path, key, value)
 }

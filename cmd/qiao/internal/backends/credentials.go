@@ -26,6 +26,14 @@ func readPassword(setting, file string) (string, error) {
 	return strings.TrimRight(string(password), "\r\n"), nil
 }
 
+// configuredPassword is like readPassword, but without a file it returns the password from Seata's application.yml.
+func configuredPassword(cfg *config.Config, setting, file string) (string, error) {
+	if file == "" {
+		return cfg.InlinePassword(setting), nil
+	}
+	return readPassword(setting, file)
+}
+
 // passwordReader returns a function that rereads the password file on every call, because the password may change while
 // the server runs. While the file is missing or empty, the function returns the last password that it read, or initial
 // if it has not read a password yet.

@@ -1,6 +1,7 @@
 package backends
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -110,6 +111,7 @@ func OpenRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, err
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", prefix, err)
 	}
+	password = cmp.Or(password, cfg.InlinePassword(prefix+".password-file"), cfg.InlinePassword(prefix+".acl-token-file"))
 	opened, err := spec.open(password, secure)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", prefix, err)

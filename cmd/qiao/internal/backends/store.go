@@ -58,7 +58,7 @@ func OpenStoreUnchecked(ctx context.Context, cfg *config.Config, address string,
 
 func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	db := cfg.DB
-	password, err := readPassword("store.db.password-file", db.PasswordFile)
+	password, err := configuredPassword(cfg, "store.db.password-file", db.PasswordFile)
 	if err != nil {
 		return daemon.Opened{}, err
 	}
@@ -99,8 +99,8 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 func openRedisStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	redis.SilenceLibrary()
 	r := cfg.Redis
-	password, passwordErr := readPassword("store.redis.password-file", r.PasswordFile)
-	sentinelPassword, sentinelErr := readPassword("store.redis.sentinel.password-file", r.SentinelPasswordFile)
+	password, passwordErr := configuredPassword(cfg, "store.redis.password-file", r.PasswordFile)
+	sentinelPassword, sentinelErr := configuredPassword(cfg, "store.redis.sentinel.password-file", r.SentinelPasswordFile)
 	if err := errors.Join(passwordErr, sentinelErr); err != nil {
 		return daemon.Opened{}, err
 	}

@@ -1,18 +1,43 @@
-package file
+// Package placeholder replaces placeholders such as ${MYSQL_HOST:localhost} in the values of Seata's configuration
+// files, as Spring does.
+package placeholder
 
-import (
-	"os"
-	"strings"
+import "strings"
+
+const (
+	// maxPlaceholders limits the number of placeholders that are replaced in one value. The limit also stops cyclic
+	// references.
+	maxPlaceholders = 64
+	// maxLength limits the size of a value after its placeholders are replaced, in bytes.
+	maxLength = 1 << 20
 )
 
-// maxPlaceholders limits the number of placeholders, such as ${name}, that are
-// replaced in one value of a configuration file. The limit also stops cyclic
-// references.
-const maxPlaceholders = 64
+// Remedy tells a user what to do about a placeholder that has no value.
+const Remedy = "set that environment variable, or write the value itself"
+
+// Source holds the values to which placeholders can refer.
+type Source struct {
+	// Env looks up an environment variable, as os.LookupEnv does.
+	Env func(name string) (string, bool)
+	// Keys holds the values of the file, by their dotted keys.
+	Keys map[string]string
+	// HOCON selects the rules of a .conf file instead of Spring's.
+	HOCON bool
+}
+
+// Expand returns text with its placeholders replaced. If a placeholder has no value, it returns text unchanged and
+// false.
+func (s Source) Expand(text string) (string, bool) {
+	expanded, ok := (&expander{Source: s}).expand(text)
+	if !ok {
+		return text, false
+	}
+	return expanded, true
+}
 
 // expander replaces the placeholders of one value.
 type expander struct {
-	settings *Settings
+	Source
 	// count is the number of replacements so far.
 	count int
 }
@@ -31,7 +56,7 @@ func (e *expander) expand(text string) (string, bool) {
 			return "", false
 		}
 		value, ok := e.lookup(rest[:end])
-		if !ok || out.Len()+len(value) > maxFileSize {
+		if !ok || out.Len()+len(value) > maxLength {
 			return "", false
 		}
 		out.WriteString(before + value)
@@ -44,18 +69,17 @@ func (e *expander) expand(text string) (string, bool) {
 // file takes precedence over the environment.
 func (e *expander) lookup(placeholder string) (string, bool) {
 	name, fallback, hasFallback := strings.Cut(placeholder, ":")
-	hocon := e.settings.hocon
-	if hocon {
+	if e.HOCON {
 		name = strings.TrimPrefix(placeholder, "?")
 		hasFallback = false
 	}
-	inFile, defined := e.settings.values[name]
-	if !hocon || !defined {
+	inFile, defined := e.Keys[name]
+	if !e.HOCON || !defined {
 		// For the name "tc.node-list", also try TC_NODELIST and TC_NODE_LIST.
 		upper := strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
 		variables := []string{name, strings.ReplaceAll(upper, "-", ""), strings.ReplaceAll(upper, "-", "_")}
 		for _, variable := range variables {
-			if value, set := os.LookupEnv(variable); set {
+			if value, set := e.Env(variable); set {
 				return value, true
 			}
 		}
@@ -85,19 +109,3 @@ func closingBrace(text string) int {
 	}
 	return -1
 }
-
-// expandPlaceholders returns value with its placeholders replaced. If a placeholder has no value, it returns value unchanged and
-// false. Settings that do not come from a file are never expanded.
-func (s *Settings) expandPlaceholders(value string) (string, bool) {
-	if !s.fromFile {
-		return value, true
-	}
-	e := &expander{settings: s}
-	text, ok := e.expand(value)
-	if !ok {
-		return value, false
-	}
-	return text, true
-}
-
-const placeholderRemedy = "set that environment variable, or write the value itself"
