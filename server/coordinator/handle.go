@@ -148,7 +148,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
 		default:
-			c.runRead(func(context.Context) { c.lockQuery(from, m, ext.ParseCheckRows(head), reply) })
+			c.lockQuery(from, m, ext.ParseCheckRows(head), reply)
 		}
 	default:
 		return false
@@ -471,17 +471,20 @@ func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, extens
 }
 
 // checkLocks returns the first lock that conflicts with the query, as a *storage.LockHeld.
-func (q *lockQueryRequest) checkLocks() error {
+func (q *lockQueryRequest) checkLocks(ctx context.Context) error {
 	rows, err := q.rowKeys()
 	if err != nil {
 		return err
 	}
-	// There is no request context here, because any goroutine that releases a lock may call try again.
-	return q.firstConflict(context.Background(), rows, nil /* ignores */)
+	return q.firstConflict(ctx, rows, nil /* ignores */)
 }
 
-func (q *lockQueryRequest) try() {
-	err := q.checkLocks()
+// try must not block, because any goroutine that releases a lock may call it, including the store's writer.
+func (q *lockQueryRequest) try() { q.c.runRead(q.check) }
+
+// check is one try of the lock query.
+func (q *lockQueryRequest) check(ctx context.Context) {
+	err := q.checkLocks(ctx)
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)
 		return

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -171,6 +172,8 @@ type gatedStore struct {
 	// reading is called before each Load. If it returns an error, the Load fails with that error.
 	reading func() error
 	loads   int
+	// checkDelay is how long each CheckLocks takes, in nanoseconds.
+	checkDelay atomic.Int64
 	// nodes are the coordinators on the store.
 	nodes []storage.Node
 
@@ -195,6 +198,11 @@ func (g *gatedStore) Load(ctx context.Context, xid string) (storage.State, error
 		}
 	}
 	return g.Store.Load(ctx, xid)
+}
+
+func (g *gatedStore) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
+	time.Sleep(time.Duration(g.checkDelay.Load()))
+	return g.Store.CheckLocks(ctx, xid, rows)
 }
 
 // loaded returns the number of Loads since its last call.

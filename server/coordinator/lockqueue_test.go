@@ -133,6 +133,23 @@ func TestAWaiterWithLocalLocksDoesNotWaitForARollback(t *testing.T) {
 	})
 }
 
+// Handle runs on the goroutine that reads a client's connection. A release must not wait there for the store, on behalf
+// of the lock query that it wakes.
+func TestAWokenLockQueryDoesNotBlockItsWaker(t *testing.T) {
+	inBubbles(t, Config{Leads: true}, func(t *testing.T, b *bench) {
+		holder, _ := b.queueFor("t:1")
+		query := b.askWith(ours, &protocol.GlobalLockQuery{XID: b.begin(time.Minute), ResourceID: "db", LockKey: "t:1"}, waitFiveSeconds)
+		require.Zero(t, query.times())
+
+		b.store.checkDelay.Store(int64(time.Second))
+		began := time.Now()
+		b.release(holder, protocol.ReleaseHolder)
+		require.Zero(t, time.Since(began))
+		elapse(time.Second)
+		require.True(t, query.granted())
+	}, map[string]bool{"reads wait": false})
+}
+
 // A lock query that has waited keeps its place until its transaction registers the branch.
 func TestALockQueryKeepsItsPlace(t *testing.T) {
 	for _, registers := range []bool{true, false} {
