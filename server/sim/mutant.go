@@ -52,6 +52,10 @@ const (
 	EvidenceDropped
 	// DirtyRetried retries a transaction that should wait for an operator.
 	DirtyRetried
+	// NoFence makes the store accept the writes of a node that is no longer active.
+	NoFence
+	// NoLease lets an active node answer after its lease has ended.
+	NoLease
 )
 
 // brokenStore wraps a store and adds a mutant's defect.

@@ -31,11 +31,14 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"outcomes are forgotten", OutcomesForgotten, 4, 50},
 		{"evidence is dropped", EvidenceDropped, 116, 200},
 		{"a dirty rollback is tried again", DirtyRetried, 29, 200},
+		{"the store has no fence", NoFence, 1, 200},
+		{"an active node ignores its lease", NoLease, 1, 200},
 	} {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
+			o := Options{Mutant: m.mutant, Elects: m.mutant == NoFence || m.mutant == NoLease}
 			for s := m.first; s < m.first+m.within; s++ {
-				if r := Run(s, Options{Mutant: m.mutant}); len(r.Violations) > 0 {
+				if r := Run(s, o); len(r.Violations) > 0 {
 					t.Logf("caught by seed %d: %s", s, r.Violations[0])
 					return
 				}

@@ -31,8 +31,8 @@ const (
 	pollEvery     = 250 * time.Millisecond
 )
 
-// node simulates one server process. With a shared store, every node runs a coordinator. With a Raft log, only the
-// leader does. A crash loses everything except the store.
+// node simulates one server process. With a shared store, every node runs a coordinator, unless they elect an active
+// node. With a Raft log, only the leader does. A crash loses everything except the store.
 type node struct {
 	w       *world
 	index   int
@@ -65,12 +65,17 @@ type node struct {
 
 	// member is the node's replica of the Raft log. It is nil in worlds with a shared store.
 	member *member
+	// elector is nil unless the nodes of a shared store elect an active node.
+	elector *elector
 }
 
 func newNode(w *world, index int, m Mutant) *node {
 	n := &node{w: w, index: index, address: fmt.Sprintf("10.0.0.%d:8091", index+1), mutant: m}
 	if w.plan.Log {
 		n.member = newMember(n)
+	}
+	if w.plan.Elects {
+		n.elector = newElector(n)
 	}
 	return n
 }
@@ -85,6 +90,10 @@ func (n *node) start() {
 	n.stop() // Start a new generation, without any work left from the previous one.
 	if n.member != nil {
 		n.member.start()
+		return
+	}
+	if n.elector != nil {
+		n.elector.start()
 		return
 	}
 	n.startCoordinator(n.store(n.generation), &dispatcher{n: n, generation: n.generation})
@@ -108,7 +117,7 @@ func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatch
 		c, err := openCoordinator(coordinator.Config{
 			Store:      store,
 			Sole:       n.w.plan.Log && n.w.plan.Nodes == 1,
-			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
+			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1 || n.w.plan.Elects,
 			Dispatcher: orders,
 			Address:    n.address, WorkerID: n.index, Machine: machine,
 			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.checker,
@@ -161,7 +170,7 @@ func (n *node) poll(generation int) {
 			if err := c.Poll(context.Background()); err != nil {
 				n.w.logf("node %d cannot poll: %v", n.index, err)
 			}
-			if !n.w.plan.Log {
+			if !n.w.plan.Log && !n.w.plan.Elects {
 				c.RecheckLocks()
 			}
 			n.poll(generation)
@@ -187,6 +196,9 @@ func (n *node) crash() {
 	n.stop()
 	if n.member != nil {
 		n.member.crash()
+	}
+	if n.elector != nil {
+		n.elector.machine = nil
 	}
 	generation := n.generation
 	n.w.after(n.w.between(50*time.Millisecond, 2*time.Second), func() {
@@ -291,13 +303,24 @@ func (n *node) checkResponse(id uint64, r request, m protocol.Message, head ext.
 
 // forward passes a request on to the node that this node believes to be the leader.
 func (n *node) forward(r request, answer func(protocol.Message, map[string]string)) {
-	if n.member == nil || r.forwarded {
-		return
-	}
-	if to := n.w.memberOf(n.member.standing.Leader); to != nil && to.n != n && !n.w.cut[link{n, to.n}] {
+	if to := n.leader(); to != nil && to != n && !r.forwarded && !n.w.cut[link{n, to}] {
 		r.forwarded = true
-		to.n.request(r, answer)
+		to.request(r, answer)
 	}
+}
+
+// leader returns the node that this node believes to be the leader or the active node, or nil.
+func (n *node) leader() *node {
+	if n.elector != nil {
+		return n.elector.leader()
+	}
+	if n.member == nil {
+		return nil
+	}
+	if leader := n.w.memberOf(n.member.standing.Leader); leader != nil {
+		return leader.n
+	}
+	return nil
 }
 
 // request is a client's message, with its sender and head map.

@@ -70,6 +70,11 @@ type plan struct {
 	// Mean times, in worlds with a Raft log, between leadership transfers, partitions, temporarily full disks, lost or
 	// corrupted disks, and node removals; 0 means never.
 	Election, Partition, FullDisk, LostDisk, Removal time.Duration
+	// Elects makes the nodes of a shared store elect an active node, so that only this node runs a coordinator.
+	Elects bool
+	// Mean times, in worlds with Elects, between planned transfers, outages of the store, and failovers of the store
+	// that may lose heartbeats and takeovers; 0 means never.
+	Transfer, StoreOutage, StoreFailover time.Duration
 	// LockWait is how long Qiao's clients let a registration wait for a lock at the coordinator. With 0, they do not
 	// ask to wait.
 	LockWait time.Duration
@@ -184,4 +189,21 @@ func (p *plan) useSuspendedLeaders(probability float64) {
 		Reserves: p.Reserves, Claims: p.Claims, BackgroundFrom: p.BackgroundFrom,
 	}
 	*p = calm
+}
+
+// useElection changes the plan to nodes that share a store and elect an active node.
+func (p *plan) useElection(rng *rand.Rand) {
+	every := func(values ...time.Duration) time.Duration { return values[rng.IntN(len(values))] }
+	p.Elects = true
+	p.Nodes = []int{1, 2, 2, 3}[rng.IntN(4)]
+	p.Trouble *= 2 // Each election takes seconds.
+	p.Standstill *= 2
+	p.SendsAgain = rng.IntN(2) == 0
+	p.Transfer = every(0, 0, 6*time.Second)
+	p.StoreOutage = every(0, 6*time.Second)
+	p.StoreFailover = every(0, 0, 2*time.Second, 6*time.Second)
+
+	p.Log = false
+	p.BackgroundFrom = 0
+	p.Election, p.Partition, p.FullDisk, p.LostDisk, p.Removal = 0, 0, 0, 0, 0
 }

@@ -29,8 +29,10 @@ type Options struct {
 	// know of. It also adds calls that are repeated, abandoned or late.
 	Receipts bool
 	// Reads makes clients read rows and then overwrite them, with the SDK's checks
-	// against lost updates. It applies only to worlds with a Raft log.
+	// against lost updates. It applies only to worlds with a Raft log, or with Elects.
 	Reads bool
+	// Elects selects a world whose nodes share a store, and elect one active node through it.
+	Elects bool
 	// KeepAlives adds initiators that send keep-alives, and are slow or die.
 	KeepAlives bool
 }
@@ -153,6 +155,7 @@ func (w *world) scheduleFaults() {
 	}
 	w.scheduleLogFaults()
 	w.scheduleMembers()
+	w.scheduleElectionFaults()
 	w.every(w.operators.interval, w.operators.act)
 	for _, d := range w.databases {
 		if w.plan.Reserves {
@@ -210,6 +213,9 @@ func (w *world) stopFaults() {
 // cluster is complete.
 func (w *world) atRest() bool {
 	if w.plan.Log && !w.clusterComplete() {
+		return false
+	}
+	if w.plan.Elects && w.activeNode() == nil {
 		return false
 	}
 	for _, t := range w.transactions {

@@ -27,6 +27,10 @@ func (n *node) shutDown(deadline time.Duration) {
 		return
 	}
 	n.close()
+	if n.elector != nil {
+		n.stop()
+		n.elector.leave()
+	}
 	n.crash()
 }
 
@@ -49,7 +53,9 @@ func (n *node) close() {
 
 	answers := map[uint64]func(){}
 	n.closingAnswers = answers
+	n.w.running = &task{dead: true} // A waiter's last try may read the store, and must not park.
 	n.coordinator.Close()
+	n.w.running = nil
 	n.closingAnswers = nil
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		n.w.reach("a closing node answers a waiter")

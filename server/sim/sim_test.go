@@ -80,6 +80,13 @@ func TestReads(t *testing.T) {
 		"a repeatable read commits", "a query finds an earlier read outdated")
 }
 
+// The invariants hold if the nodes of a shared store elect an active node, which also checks reads.
+func TestElectedNode(t *testing.T) {
+	testOption(t, Options{Elects: true, Reads: true}, "the active node resigns", "the store is down", "a failover loses a takeover",
+		"a node refuses to answer without its lease", "the store refuses a write of a deposed node",
+		"a loaded row is saved", "a stale overwrite is refused", "a repeatable read commits")
+}
+
 func TestKeepAlives(t *testing.T) {
 	testOption(t, Options{KeepAlives: true}, "an initiator is gone", "a lease is granted anew")
 }
@@ -91,7 +98,7 @@ func testOption(t *testing.T, o Options, situations ...string) {
 	}
 	reached := map[string]int{}
 	seeds := max(seedCount()/8, 60)
-	if o.Reads { // The option applies only to worlds with a Raft log.
+	if o.Reads { // Without Elects, the option applies only to worlds with a Raft log.
 		seeds *= 4
 	}
 	for s := *first; s < *first+seeds; s++ {

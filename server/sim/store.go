@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -19,6 +21,10 @@ func (n *node) store(generation int) storage.Store {
 		s = &brokenStore{Store: s, w: n.w, mutant: n.mutant}
 	}
 	remote := &remoteStore{Store: s, n: n, generation: generation}
+	if n.elector != nil {
+		remote.term = n.elector.term
+		remote.Store = fencedStore{Store: s, e: n.elector, term: remote.term}
+	}
 	s = &submitter{Store: remote, remote: remote}
 	if n.mutant == EffectsBeforePersist {
 		s = &earlyAckStore{Store: s, n: n}
@@ -39,6 +45,16 @@ type remoteStore struct {
 	storage.Store
 	n          *node
 	generation int
+	// term is zero unless the nodes elect an active node.
+	term election.Term
+}
+
+// checkLease ends a read. It returns an error if the node may no longer be the active node.
+func (s *remoteStore) checkLease() error {
+	if s.n.elector == nil {
+		return nil
+	}
+	return s.n.elector.checkLease(s.term)
 }
 
 // simulateRequest simulates a call's way to the store. It returns an error if the call does not get there.
@@ -48,7 +64,7 @@ func (s *remoteStore) simulateRequest() error {
 	switch {
 	case s.n.generation != s.generation && w.rng.IntN(2) == 0: // After a crash, half of the requests still arrive.
 		return errCrashed
-	case w.injectFault(refusingStore, w.plan.StoreRefuses):
+	case w.injectFault(refusingStore, w.plan.StoreRefuses), s.n.elector != nil && !s.n.elector.reachesStore():
 		return storage.ErrUnavailable
 	case w.injectFault(failingStore, w.plan.StoreFails/2): // The other half of the failures hit the response.
 		return errUnknownOutcome
@@ -77,7 +93,7 @@ func (s *remoteStore) Load(ctx context.Context, xid string) (storage.State, erro
 		return storage.State{}, err
 	}
 	state, err := s.Store.Load(ctx, xid)
-	if lost := s.simulateResponse(); lost != nil {
+	if lost := cmp.Or(s.simulateResponse(), s.checkLease()); lost != nil {
 		return storage.State{}, lost
 	}
 	return state, err
@@ -130,7 +146,7 @@ func (s *remoteStore) CheckLocks(ctx context.Context, xid string, rows []storage
 	if err := s.simulateRequest(); err != nil {
 		return err
 	}
-	return s.Store.CheckLocks(ctx, xid, rows)
+	return cmp.Or(s.checkLease(), s.Store.CheckLocks(ctx, xid, rows))
 }
 
 func (s *remoteStore) Due(ctx context.Context, now int64, limit int) ([]string, error) {

@@ -36,6 +36,8 @@ type world struct {
 	checker *checker
 	saga    *sagaApp
 	nodes   []*node
+	// election is used only if the nodes elect an active node.
+	election electionStore
 	// cut marks the links between nodes that lose all messages.
 	cut map[link]bool
 	// directories maps the Raft ID of each disk to its node's name. lastID is the most recently assigned ID.
@@ -85,8 +87,11 @@ func newWorld(seed uint64, o Options) *world {
 	if o.Suspended > 0 {
 		w.plan.useSuspendedLeaders(o.Suspended)
 	}
+	if o.Elects {
+		w.plan.useElection(w.rng)
+	}
 	w.plan.KeepAlives = o.KeepAlives
-	if o.Reads && w.plan.Log {
+	if o.Reads && (w.plan.Log || w.plan.Elects) {
 		w.plan.ReadMemory = []int{4 << 10, 1 << 20}[seed%2] // The smaller size holds about three transactions.
 	}
 	if o.Receipts {
@@ -142,7 +147,9 @@ func (w *world) runUntil(end time.Duration) {
 		w.now = at
 		run := w.events.pop()
 		run()
-		w.certainLeader() // After every event, check that at most one node is certain to be the leader.
+		// After every event, check that at most one node is certain to be the leader, or the active node.
+		w.certainLeader()
+		w.activeNode()
 	}
 }
 

@@ -1,0 +1,195 @@
+package election
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// bench is a store and a clock, for tests that decide the fate of each request.
+type bench struct {
+	stored View
+	now    time.Duration
+	tokens uint64
+}
+
+func (b *bench) newNode(worker int) *Node {
+	return New(worker, func() uint64 {
+		b.tokens++
+		return b.tokens
+	})
+}
+
+// exchange sends the node's requests to the store until it wants to pause.
+func (b *bench) exchange(n *Node) {
+	for pause := time.Duration(0); pause == 0; {
+		b.stored = n.Next(b.now).Apply(b.stored)
+		pause = n.Answered(b.now, b.stored)
+	}
+}
+
+// run lets the nodes take part in the election for d.
+func (b *bench) run(d time.Duration, nodes ...*Node) {
+	for end := b.now + d; b.now < end; b.now += Interval {
+		for _, n := range nodes {
+			b.exchange(n)
+		}
+	}
+}
+
+func (b *bench) holds(n *Node) bool { return n.Standing().Holds(b.now) }
+
+func newPair(t *testing.T) (b *bench, active, standby *Node) {
+	b = &bench{stored: View{Server: 1}}
+	active, standby = b.newNode(0), b.newNode(1)
+	b.run(2*Timeout, active, standby)
+	require.True(t, b.holds(active))
+	require.Equal(t, Standing{Leader: 0}, standby.Standing())
+	return b, active, standby
+}
+
+func TestAStandbyReplacesAFrozenNode(t *testing.T) {
+	b, active, standby := newPair(t)
+	former := active.Standing().Term
+	b.run(Lease, standby)
+	require.False(t, b.holds(active))
+	require.False(t, standby.Standing().Active(), "the clocks may differ in rate")
+
+	b.run(Timeout-Lease, standby)
+	require.True(t, b.holds(standby))
+	require.Equal(t, former.Epoch+1, standby.Standing().Term.Epoch)
+	require.False(t, b.stored.Admits(former))
+
+	b.exchange(active)
+	require.Equal(t, Standing{Leader: 1}, active.Standing())
+}
+
+func TestTheTermOutlastsAnOutage(t *testing.T) {
+	b, active, standby := newPair(t)
+	term := active.Standing().Term
+	for _, n := range []*Node{active, standby} {
+		n.Next(b.now)
+		n.Failed()
+	}
+	b.now += time.Minute
+	require.False(t, b.holds(active))
+
+	b.run(Interval, standby, active)
+	require.True(t, b.holds(active))
+	require.Equal(t, term, active.Standing().Term)
+}
+
+func TestTheLeaseBeginsWhenTheHeartbeatIsSent(t *testing.T) {
+	b, active, _ := newPair(t)
+	b.stored = active.Next(b.now).Apply(b.stored)
+	b.now += Lease
+	active.Answered(b.now, b.stored)
+	require.False(t, b.holds(active))
+}
+
+func TestAHeartbeatWithoutAResponseGivesNoLease(t *testing.T) {
+	b, active, _ := newPair(t)
+	b.stored = active.Next(b.now).Apply(b.stored)
+	active.Failed()
+	b.now += Timeout // A standby may have watched that heartbeat for all this time.
+
+	b.stored = active.Next(b.now).Apply(b.stored)
+	require.Zero(t, active.Answered(b.now, b.stored))
+	require.False(t, b.holds(active))
+	b.exchange(active)
+	require.True(t, b.holds(active))
+}
+
+func TestResigningHandsOverAtOnce(t *testing.T) {
+	b, active, standby := newPair(t)
+	former := active.Standing().Term
+	active.Resign()
+	require.False(t, b.holds(active))
+	b.exchange(active)
+	require.False(t, b.stored.Admits(former))
+	require.Equal(t, NoLeader, active.Standing().Leader)
+
+	b.exchange(standby)
+	require.True(t, b.holds(standby))
+}
+
+func TestASingleNodeReturnsAfterResigning(t *testing.T) {
+	b, active, _ := newPair(t)
+	active.Resign()
+	b.run(Timeout+Interval, active)
+	require.True(t, b.holds(active))
+}
+
+func TestResigningDuringAHeartbeat(t *testing.T) {
+	b, active, _ := newPair(t)
+	b.stored = active.Next(b.now).Apply(b.stored)
+	active.Resign()
+	active.Answered(b.now, b.stored)
+	require.False(t, b.holds(active))
+	b.exchange(active)
+	require.True(t, b.stored.Record.Released)
+}
+
+func TestAFailoverThatLosesNothingKeepsTheTerm(t *testing.T) {
+	b, active, _ := newPair(t)
+	term := active.Standing().Term
+	b.stored.Server++
+	b.run(Timeout, active)
+	require.True(t, b.holds(active))
+	require.Equal(t, term, active.Standing().Term)
+}
+
+func TestLostHeartbeatsEndTheTerm(t *testing.T) {
+	b, active, _ := newPair(t)
+	backup := b.stored
+	b.exchange(active)
+	b.stored = backup
+	b.exchange(active)
+	require.False(t, active.Standing().Active())
+}
+
+func TestALostTakeoverEndsBothTerms(t *testing.T) {
+	b, active, standby := newPair(t)
+	replica := View{Record: b.stored.Record, Server: 2}
+	b.run(Timeout, standby)
+	require.True(t, b.holds(standby))
+
+	b.stored = replica
+	require.False(t, b.stored.Admits(active.Standing().Term), "the lost term still holds its lease")
+	require.False(t, b.stored.Admits(standby.Standing().Term))
+	b.run(Interval, active, standby)
+	require.False(t, active.Standing().Active(), "it has missed the reads of the lost term")
+	require.False(t, standby.Standing().Active())
+}
+
+func TestALostReleaseIsNotRepeated(t *testing.T) {
+	b, active, successor := newPair(t)
+	replica := View{Record: b.stored.Record, Server: 2}
+	active.Resign()
+	b.run(Interval, active, successor)
+	require.True(t, b.holds(successor))
+
+	b.stored = replica
+	b.exchange(active)
+	require.False(t, b.stored.Record.Released, "a third node could take over during the successor's lease")
+}
+
+func TestAReleasedRecordIsNotFreeAfterAFailover(t *testing.T) {
+	b, active, successor := newPair(t)
+	active.Resign()
+	b.exchange(active)
+	replica := View{Record: b.stored.Record, Server: 2}
+	b.exchange(successor)
+	lost := successor.Standing().Term
+
+	b.stored = replica
+	third := b.newNode(2)
+	b.exchange(third)
+	require.True(t, b.holds(successor))
+	require.False(t, b.holds(third))
+
+	b.run(Timeout+Interval, third)
+	require.Equal(t, lost.Epoch, third.Standing().Term.Epoch)
+	require.False(t, b.stored.Admits(lost), "only the token tells these terms apart")
+}

@@ -1,0 +1,66 @@
+// Package election chooses one active node among the coordinators that share a database or Redis.
+//
+// The nodes agree through a single [Record] in the store, which they change by compare-and-swap. The active node renews
+// the record with heartbeats, and a standby takes it after it has seen no change for a while. Two rules keep a deposed
+// node harmless:
+//   - It cannot write, because the store checks each write against the record ([View.Admits]). This is the fence.
+//   - It cannot answer from its memory, because its lease ends before a standby may take over ([Standing.Holds]).
+//
+// The package is pure. Its caller asks [Node.Next] for a [Request], sends it to the store, and reports the result.
+// DESIGN.md has the reasons for the rules.
+package election
+
+// Term identifies one period in which a node is active.
+type Term struct {
+	// Epoch increases by one with each takeover.
+	Epoch uint64
+	// Token is a random number. It distinguishes two terms with the same epoch, which occur if a failover of the store
+	// loses a takeover.
+	Token uint64
+}
+
+// Record is the state of the election in the store. It is zero in a store that has never had an active node.
+type Record struct {
+	Term
+	// Worker is the worker id of the active node.
+	Worker int
+	// Beat is the number of the term's latest heartbeat.
+	Beat uint64
+	// Released means that the node has resigned, so a standby need not wait for its lease.
+	Released bool
+	// Server is the View.Server on which this record was written.
+	Server uint64
+}
+
+// heldBy reports whether t is the current term.
+func (r Record) heldBy(t Term) bool { return t.Epoch != 0 && r.Term == t && !r.Released }
+
+// View is the store's response to a Request.
+type View struct {
+	Record Record
+	// Server identifies the store's primary server. It must change at a failover that can lose writes, and should stay
+	// the same across a restart.
+	Server uint64
+}
+
+// Admits reports whether the store may accept a write of term t. The store must evaluate this atomically with the
+// write. After a failover it admits nothing until a heartbeat has confirmed the term on the new server.
+func (v View) Admits(t Term) bool { return v.Record.heldBy(t) && v.Record.Server == v.Server }
+
+// Request is one operation on the record: a read, or a compare-and-swap.
+type Request struct {
+	// Swap is false for a read.
+	Swap bool
+	// Old is the state that the store must have for the swap.
+	Old View
+	New Record
+}
+
+// Apply returns the store's state after the request. A store must do the same atomically and durably, and respond with
+// the result.
+func (r Request) Apply(stored View) View {
+	if r.Swap && stored == r.Old {
+		stored.Record = r.New
+	}
+	return stored
+}

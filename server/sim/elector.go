@@ -1,0 +1,261 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/election"
+	"github.com/qiao-tx/qiao/server/lead"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// This file simulates nodes that share a store and elect one active node through it. Only the active node runs a
+// coordinator, and the others forward requests to it.
+
+// electionStore is the election's part of the shared store.
+type electionStore struct {
+	election.View
+	// unreplicated holds the earlier records to which a failover may go back. A failover never loses a Batch, because
+	// no coordinator could keep its promises then.
+	unreplicated []election.Record
+	// downUntil is the end of an outage.
+	downUntil time.Duration
+	// served lists the terms that have held a lease, in that order.
+	served []election.Term
+}
+
+// isSuperseded reports whether another term has held a lease after term.
+func (s *electionStore) isSuperseded(term election.Term) bool {
+	i := slices.Index(s.served, term)
+	return i >= 0 && i < len(s.served)-1
+}
+
+// elector runs the production election for one node. It simulates only the loop that sends the requests, and the clock.
+type elector struct {
+	n *node
+	// clockRate is the speed of the node's monotonic clock, in percent.
+	clockRate int
+	// cutOffUntil is the time until which this node cannot reach the store.
+	cutOffUntil time.Duration
+	// machine is nil while the process is not running. Each start creates a new one.
+	machine *election.Node
+	// term is the term for which the node's coordinator was started.
+	term election.Term
+}
+
+func newElector(n *node) *elector { return &elector{n: n, clockRate: 90 + n.w.rng.IntN(21)} }
+
+func (e *elector) clock() time.Duration { return e.n.w.now * time.Duration(e.clockRate) / 100 }
+
+func (e *elector) reachesStore() bool {
+	return e.n.w.now >= max(e.n.w.election.downUntil, e.cutOffUntil)
+}
+
+func (e *elector) start() {
+	e.machine = election.New(e.n.index, e.n.w.rng.Uint64)
+	e.term = election.Term{}
+	e.requestAfter(0)
+}
+
+// after runs f when d has passed and the process is not suspended, unless the process has crashed by then.
+func (e *elector) after(d time.Duration, f func()) {
+	machine := e.machine
+	e.n.w.after(d, func() {
+		e.n.whenResumed(func() {
+			if e.machine == machine {
+				f()
+			}
+		})
+	})
+}
+
+// requestAfter sends the election's next request after a pause. The node gives up on a slow request, which may still
+// take effect.
+func (e *elector) requestAfter(pause time.Duration) {
+	w := e.n.w
+	e.after(pause, func() {
+		machine := e.machine
+		request := machine.Next(e.clock())
+		finished := false
+		finish := func(found election.View, answered bool) {
+			if finished || e.machine != machine {
+				return
+			}
+			finished = true
+			if answered {
+				e.requestAfter(machine.Answered(e.clock(), found))
+			} else {
+				e.requestAfter(machine.Failed())
+			}
+			e.follow()
+		}
+		e.after(election.Lease, func() { finish(election.View{}, false) })
+		w.after(e.n.storeLatency(), func() {
+			found, answered := e.apply(request)
+			e.after(e.n.storeLatency(), func() { finish(found, answered) })
+		})
+	})
+}
+
+// apply carries out a request that has arrived at the store. answered is false if the node gets an error instead.
+func (e *elector) apply(request election.Request) (found election.View, answered bool) {
+	w := e.n.w
+	if !e.reachesStore() {
+		return found, false
+	}
+	store := &w.election
+	if next := request.Apply(store.View); next != store.View {
+		store.unreplicated = append(store.unreplicated, store.Record)
+		store.View = next
+	}
+	return store.View, !w.injectFault(failingStore, w.plan.StoreFails)
+}
+
+// follow starts or stops the node's coordinator if its term has changed.
+func (e *elector) follow() {
+	n := e.n
+	term := e.machine.Standing().Term
+	if term == e.term {
+		return
+	}
+	e.term = term
+	n.close()
+	n.stop()
+	if term == (election.Term{}) {
+		n.w.logf("node %d stands by", n.index)
+		return
+	}
+	n.w.logf("node %d is active in epoch %d", n.index, term.Epoch)
+	store := termStore{Store: n.store(n.generation), e: e, term: term}
+	n.startCoordinator(store, lead.Fenced(&dispatcher{n: n, generation: n.generation}, store))
+}
+
+// resign gives up the node's term, as for a planned transfer.
+func (e *elector) resign() {
+	e.machine.Resign()
+	e.follow()
+}
+
+// leave resigns and sends the release, as the last acts of a process that stops gracefully.
+func (e *elector) leave() {
+	e.resign()
+	request := e.machine.Next(e.clock())
+	e.n.w.after(e.n.storeLatency(), func() { e.apply(request) })
+}
+
+// holds reports whether the node is certain to be active in term.
+func (e *elector) holds(term election.Term) bool {
+	return e.machine != nil && e.machine.Standing().Term == term && e.machine.Standing().Holds(e.clock())
+}
+
+// leader returns the node that this node believes to be active, or nil.
+func (e *elector) leader() *node {
+	if e.machine == nil || e.machine.Standing().Leader == election.NoLeader {
+		return nil
+	}
+	return e.n.w.nodes[e.machine.Standing().Leader]
+}
+
+var errNoLease = fmt.Errorf("%w: another node may be active", storage.ErrUnavailable)
+
+// checkLease is called after a read in term. Without a lease, the read must fail.
+func (e *elector) checkLease(term election.Term) error {
+	w := e.n.w
+	if !e.holds(term) && e.n.mutant != NoLease {
+		w.reach("a node refuses to answer without its lease")
+		return errNoLease
+	}
+	if w.election.isSuperseded(term) {
+		w.violate("I9", "node %d answers in epoch %d, after another term has begun", e.n.index, term.Epoch)
+	}
+	return nil
+}
+
+// fencedStore is the store's side of the connection. It checks the fence atomically with each write of one term.
+type fencedStore struct {
+	storage.Store
+	e    *elector
+	term election.Term
+}
+
+func (s fencedStore) Apply(ctx context.Context, b *storage.Batch) error {
+	n := s.e.n
+	store := &n.w.election
+	if !store.Admits(s.term) && n.mutant != NoFence {
+		n.w.reach("the store refuses a write of a deposed node")
+		return errNoLease
+	}
+	if store.isSuperseded(s.term) {
+		n.w.violate("I9", "node %d writes in epoch %d, after another term has begun", n.index, s.term.Epoch)
+	}
+	store.unreplicated = nil
+	return s.Store.Apply(ctx, b)
+}
+
+// termStore is the shared store during one term. It implements lead.Term. The remoteStore inside it checks the fence
+// and the lease.
+type termStore struct {
+	storage.Store
+	e    *elector
+	term election.Term
+}
+
+func (s termStore) Check() error           { return s.e.checkLease(s.term) }
+func (s termStore) Ended() <-chan struct{} { return nil }
+
+// activeNode returns the node that is certain to be active, or nil. It also checks I9: there is at most one such node.
+func (w *world) activeNode() *node {
+	var active *node
+	for _, n := range w.nodes {
+		if n.elector == nil || !n.elector.holds(n.elector.term) {
+			continue
+		}
+		if active != nil {
+			w.violate("I9", "nodes %d and %d are both sure to be active", active.index, n.index)
+		}
+		active = n
+		if w.election.isSuperseded(n.elector.term) {
+			w.violate("I9", "node %d holds a lease in epoch %d, after another term has begun", n.index, n.elector.term.Epoch)
+		}
+		if !slices.Contains(w.election.served, n.elector.term) {
+			w.election.served = append(w.election.served, n.elector.term)
+		}
+	}
+	return active
+}
+
+// scheduleElectionFaults schedules planned transfers, outages of the store, nodes that cannot reach it, and failovers.
+func (w *world) scheduleElectionFaults() {
+	w.every(w.plan.Transfer, func() {
+		if n := w.activeNode(); n != nil && !n.isSuspended() {
+			w.reach("the active node resigns")
+			n.elector.resign()
+		}
+	})
+	w.every(w.plan.StoreOutage, func() {
+		until := w.now + w.between(100*time.Millisecond, 4*time.Second)
+		if w.chance(0.5) {
+			w.logf("the store is down until %s", until)
+			w.reach("the store is down")
+			w.election.downUntil = until
+			return
+		}
+		n := w.nodes[w.rng.IntN(len(w.nodes))]
+		w.logf("node %d cannot reach the store until %s", n.index, until)
+		n.elector.cutOffUntil = until
+	})
+	w.every(w.plan.StoreFailover, func() {
+		store := &w.election
+		records := append(store.unreplicated, store.Record)
+		records = records[:1+w.rng.IntN(len(records))]
+		restored := records[len(records)-1]
+		w.logf("the store fails over, from %+v to %+v", store.Record, restored)
+		if restored.Term != store.Record.Term {
+			w.reach("a failover loses a takeover")
+		}
+		store.View = election.View{Record: restored, Server: store.Server + 1}
+		store.unreplicated = slices.Clone(records[:len(records)-1])
+	})
+}
