@@ -32,6 +32,10 @@ type Global struct {
 	// Evidence describes why phase two is failing, or why the transaction waits for an operator.
 	Evidence string
 	Labels   Labels
+	// Tracked is true if the elected node of a shared store began the transaction, and so may remember its reads. An
+	// older coordinator would accept its overwrites unchecked. While such a transaction is open, SQL and Redis therefore
+	// store it in a form that older coordinators refuse. Other stores do not keep the field.
+	Tracked bool `json:",omitempty"`
 }
 
 // Timeout returns the transaction's timeout in milliseconds. A timeout that does not fit into TimeoutMillis is stored

@@ -39,6 +39,20 @@ func (m *Map[K, V]) Delete(key K) {
 	delete(m.old, key)
 }
 
+// All yields each key with its latest value, in no particular order.
+func (m *Map[K, V]) All(yield func(K, V) bool) {
+	for key, value := range m.young {
+		if !yield(key, value) {
+			return
+		}
+	}
+	for key, value := range m.old {
+		if _, replaced := m.young[key]; !replaced && !yield(key, value) {
+			return
+		}
+	}
+}
+
 // Young returns the number of entries in the young generation.
 func (m *Map[K, V]) Young() int { return len(m.young) }
 

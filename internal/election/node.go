@@ -18,8 +18,13 @@ type Standing struct {
 	Term Term
 	// LeaseEnd is the time until which no other node can have taken over.
 	LeaseEnd time.Duration
+	// Predecessor is the term that came directly before Term, if that was released and no other coordinator has written
+	// since. Only then may the node continue with its predecessor's memory.
+	Predecessor Term
 	// Leader is the worker id of the node that is believed to be active, or NoLeader.
 	Leader int
+	// Shared is the latest View.Shared. While it is true, nobody is elected, and each node decides for its own clients.
+	Shared bool
 }
 
 // NoLeader is the Standing.Leader of a node that knows of no active node.
@@ -38,11 +43,13 @@ func (s Standing) Holds(now time.Duration) bool { return s.Active() && now < s.L
 // Its caller repeats three steps: call Next, send the Request to the store, and call Answered or Failed. All times are
 // readings of the process's monotonic clock, which must keep running while the process is frozen.
 type Node struct {
-	worker   int
+	worker   func() int
 	newToken func() uint64
 
-	term     Term
-	leaseEnd time.Duration
+	term, predecessor Term
+	leaseEnd          time.Duration
+	// highestEpoch is the highest epoch that the store has shown.
+	highestEpoch uint64
 	// lastBeat is the number of the latest heartbeat that was sent. No number is sent twice.
 	lastBeat uint64
 
@@ -54,24 +61,26 @@ type Node struct {
 
 	// resigned is the term that this node has given up last. It leaves the next term to the other nodes for a while.
 	resigned Term
+	// withdrawn means that the node takes over no more.
+	withdrawn bool
 
 	request Request
 	sentAt  time.Duration
 }
 
-// New returns a standby. newToken must return random numbers.
-func New(worker int, newToken func() uint64) *Node {
+// New returns a standby. worker returns its current worker id, and newToken must return random numbers.
+func New(worker func() int, newToken func() uint64) *Node {
 	return &Node{worker: worker, newToken: newToken}
 }
 
 // Standing returns the node's current knowledge.
 func (n *Node) Standing() Standing {
-	s := Standing{Term: n.term, LeaseEnd: n.leaseEnd, Leader: NoLeader}
+	s := Standing{Term: n.term, LeaseEnd: n.leaseEnd, Predecessor: n.predecessor, Leader: NoLeader, Shared: n.seen.Shared}
 	stored := n.seen.Record
 	switch {
 	case s.Active():
-		s.Leader = n.worker
-	case stored.Epoch != 0 && !stored.Released && stored.Worker != n.worker:
+		s.Leader = n.worker()
+	case stored.heldBy(stored.Term) && n.seen.undisturbed() && stored.Worker != n.worker():
 		s.Leader = stored.Worker
 	}
 	return s
@@ -85,7 +94,7 @@ func (n *Node) Next(now time.Duration) Request {
 }
 
 func (n *Node) plan(now time.Duration) Request {
-	next := Record{Worker: n.worker, Server: n.seen.Server}
+	next := Record{Worker: n.worker(), Server: n.seen.Server, Outside: n.seen.Outside}
 	switch {
 	case n.Standing().Active():
 		next.Term = n.term
@@ -106,29 +115,36 @@ func (n *Node) plan(now time.Duration) Request {
 
 // mustRelease reports whether the store still admits the term from which this node has resigned. After a failover it
 // does not, and the record must stay: the release may have been lost together with a successor that holds a lease.
-func (n *Node) mustRelease() bool { return n.hasSeen && n.seen.Admits(n.resigned) }
+func (n *Node) mustRelease() bool { return n.hasSeen && n.Releasing() }
 
 // mayTakeOver reports whether every lease has certainly ended, provided that the store still has the state n.seen.
 func (n *Node) mayTakeOver(now time.Duration) bool {
-	if !n.hasSeen {
+	if !n.hasSeen || n.seen.Shared || n.withdrawn {
 		return false
 	}
-	// On another server, a released record may have had a successor whose takeover was lost in the failover.
-	stored := n.seen.Record
-	isFree := stored.Released && stored.Server == n.seen.Server && stored.Term != n.resigned
-	return isFree || now-n.seenSince >= Timeout
+	return n.isReleased(n.seen) && n.seen.Record.Term != n.resigned || now-n.seenSince >= Timeout
+}
+
+// isReleased reports whether nobody has served since the record in v was released. If the store has failed over or gone
+// back, there may have been a successor whose takeover was lost.
+func (n *Node) isReleased(v View) bool {
+	return v.Record.Released && v.Record.Server == v.Server && v.undisturbed() && v.Record.Epoch >= n.highestEpoch
 }
 
 // Answered reports the store's response to the latest request. It returns how long to wait before the next request.
 func (n *Node) Answered(now time.Duration, found View) (pause time.Duration) {
-	swapped := n.request.Swap && found == View{Record: n.request.New, Server: n.request.Old.Server}
+	swapped := n.request.Swap && found.Record == n.request.New && found.Admits(found.Record.Term)
 	switch {
-	case swapped && !found.Record.Released && found.Record.Term != n.resigned:
+	case swapped && found.Record.Term != n.resigned:
+		if !n.Standing().Active() && n.isReleased(n.request.Old) {
+			n.predecessor = n.request.Old.Record.Term
+		}
 		n.term = found.Record.Term
 		n.leaseEnd = n.sentAt + Lease
 	case n.Standing().Active() && !n.termSurvives(now, found):
 		n.end()
 	}
+	n.highestEpoch = max(n.highestEpoch, found.Record.Epoch)
 	if !n.hasSeen || found != n.seen {
 		n.seen = found
 		n.seenSince = now
@@ -147,7 +163,7 @@ func (n *Node) termSurvives(now time.Duration, found View) bool {
 	wentBack := found.Record.Beat < n.seen.Record.Beat
 	// While the lease had lapsed, another node may have been active on the former server, and left no trace.
 	mayHideTerm := found.Server != n.seen.Server && now >= n.leaseEnd
-	return found.Record.heldBy(n.term) && !wentBack && !mayHideTerm
+	return found.Record.heldBy(n.term) && found.undisturbed() && !wentBack && !mayHideTerm
 }
 
 // Failed reports that the latest request has got no response. It may still take effect. Failed returns how long to wait
@@ -159,8 +175,8 @@ func (n *Node) Failed() (pause time.Duration) {
 	return Interval
 }
 
-// Resign ends the node's term at once, and makes the next request release the record. Call it when the node stops, or
-// when the store has lost a write of this term. The caller must publish the new Standing before it calls Next.
+// Resign ends the node's term at once, and makes the next request release the record. The caller
+// must publish the new Standing before it calls Next.
 func (n *Node) Resign() {
 	if n.Standing().Active() {
 		n.resigned = n.term
@@ -168,7 +184,14 @@ func (n *Node) Resign() {
 	}
 }
 
+// Withdraw makes the node a standby for good, once its current term has ended.
+func (n *Node) Withdraw() { n.withdrawn = true }
+
+// Releasing reports whether the node has resigned, and has not yet seen the release in the store.
+func (n *Node) Releasing() bool { return n.seen.Admits(n.resigned) }
+
 func (n *Node) end() {
 	n.term = Term{}
+	n.predecessor = Term{}
 	n.leaseEnd = 0
 }

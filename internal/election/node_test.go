@@ -15,7 +15,7 @@ type bench struct {
 }
 
 func (b *bench) newNode(worker int) *Node {
-	return New(worker, func() uint64 {
+	return New(func() int { return worker }, func() uint64 {
 		b.tokens++
 		return b.tokens
 	})
@@ -192,4 +192,72 @@ func TestAReleasedRecordIsNotFreeAfterAFailover(t *testing.T) {
 	b.run(Timeout+Interval, third)
 	require.Equal(t, lost.Epoch, third.Standing().Term.Epoch)
 	require.False(t, b.stored.Admits(lost), "only the token tells these terms apart")
+}
+
+func TestACoordinatorOutsideOfTheElectionEndsTheTerm(t *testing.T) {
+	for name, disturb := range map[string]func(*View){
+		"it runs":        func(v *View) { v.Shared = true },
+		"it has written": func(v *View) { v.Outside++ },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, active, standby := newPair(t)
+			disturb(&b.stored)
+			require.False(t, b.stored.Admits(active.Standing().Term))
+			b.run(Timeout, active, standby)
+			for _, n := range []*Node{active, standby} {
+				require.Equal(t, Standing{Leader: NoLeader, Shared: b.stored.Shared}, n.Standing())
+			}
+
+			b.stored.Shared = false
+			b.run(2*Timeout, active, standby)
+			require.True(t, b.holds(active))
+			require.Zero(t, active.Standing().Predecessor)
+		})
+	}
+}
+
+func TestOnlyADirectSuccessorHasAPredecessor(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(b *bench, next *Node)
+		direct    bool
+	}{
+		"nothing happens":         {func(*bench, *Node) {}, true},
+		"an outsider writes":      {func(b *bench, _ *Node) { b.stored.Outside++ }, false},
+		"the store fails over":    {func(b *bench, _ *Node) { b.stored.Server++ }, false},
+		"another node takes over": {func(b *bench, _ *Node) { b.exchange(b.newNode(2)) }, false},
+		"the store loses a term": {func(b *bench, next *Node) {
+			released := b.stored
+			b.exchange(next)
+			b.stored = released
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b, active, next := newPair(t)
+			former := active.Standing().Term
+			active.Withdraw()
+			active.Resign()
+			require.True(t, active.Releasing())
+			b.exchange(active)
+			require.False(t, active.Releasing())
+
+			c.meanwhile(b, next)
+			b.run(2*Timeout, active, next)
+			require.True(t, b.holds(next))
+			require.Equal(t, c.direct, next.Standing().Predecessor == former)
+		})
+	}
+}
+
+func TestTheTextOfARecord(t *testing.T) {
+	full := Record{Term: Term{Epoch: 7, Token: 1 << 63}, Worker: 3, Beat: 41, Released: true, Server: 2, Outside: 5}
+	require.Equal(t, "epoch 7 token 9223372036854775808 worker 3 server 2 outside 5 released true beat 41", full.Text())
+	for _, r := range []Record{{}, full} {
+		parsed, err := ParseRecord(r.Text())
+		require.NoError(t, err)
+		require.Equal(t, r, parsed)
+	}
+	for _, text := range []string{"epoch", full.Fence(), full.Text() + " and more"} {
+		_, err := ParseRecord(text)
+		require.ErrorContains(t, err, "no record of an election")
+	}
 }

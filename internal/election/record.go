@@ -10,6 +10,11 @@
 // DESIGN.md has the reasons for the rules.
 package election
 
+import (
+	"fmt"
+	"strconv"
+)
+
 // Term identifies one period in which a node is active.
 type Term struct {
 	// Epoch increases by one with each takeover.
@@ -28,8 +33,33 @@ type Record struct {
 	Beat uint64
 	// Released means that the node has resigned, so a standby need not wait for its lease.
 	Released bool
-	// Server is the View.Server on which this record was written.
-	Server uint64
+	// Server and Outside are the values that the View had when this record was written.
+	Server, Outside uint64
+}
+
+// recordFormat is the stored form of a Record, up to the number of the heartbeat.
+const recordFormat = "epoch %d token %d worker %d server %d outside %d released %t beat "
+
+// Fence returns the beginning of Text that heartbeats do not change. A store compares it with each write.
+func (r Record) Fence() string {
+	return fmt.Sprintf(recordFormat, r.Epoch, r.Token, r.Worker, r.Server, r.Outside, r.Released)
+}
+
+// Text returns the stored form of the record. It has only letters, digits and spaces, and is empty for the zero Record.
+func (r Record) Text() string {
+	if r == (Record{}) {
+		return ""
+	}
+	return r.Fence() + strconv.FormatUint(r.Beat, 10)
+}
+
+// ParseRecord is the inverse of Text.
+func ParseRecord(text string) (r Record, _ error) {
+	_, _ = fmt.Sscanf(text, recordFormat+"%d", &r.Epoch, &r.Token, &r.Worker, &r.Server, &r.Outside, &r.Released, &r.Beat)
+	if r.Text() != text { // This also covers the errors of Sscanf.
+		return Record{}, fmt.Errorf("%.200q is no record of an election", text)
+	}
+	return r, nil
 }
 
 // heldBy reports whether t is the current term.
@@ -41,17 +71,26 @@ type View struct {
 	// Server identifies the store's primary server. It must change at a failover that can lose writes, and should stay
 	// the same across a restart.
 	Server uint64
+	// Shared is true while the store is used by a coordinator that takes no part in the election, such as an older node.
+	Shared bool
+	// Outside changes whenever a coordinator may have written to the store outside of a term.
+	Outside uint64
 }
+
+// undisturbed reports whether only active nodes have used the store since the record was written.
+func (v View) undisturbed() bool { return !v.Shared && v.Record.Outside == v.Outside }
 
 // Admits reports whether the store may accept a write of term t. The store must evaluate this atomically with the
 // write. After a failover it admits nothing until a heartbeat has confirmed the term on the new server.
-func (v View) Admits(t Term) bool { return v.Record.heldBy(t) && v.Record.Server == v.Server }
+func (v View) Admits(t Term) bool {
+	return v.Record.heldBy(t) && v.Record.Server == v.Server && v.undisturbed()
+}
 
 // Request is one operation on the record: a read, or a compare-and-swap.
 type Request struct {
 	// Swap is false for a read.
 	Swap bool
-	// Old is the state that the store must have for the swap.
+	// Old has the Record and the Server that the store must have for the swap.
 	Old View
 	New Record
 }
@@ -59,7 +98,7 @@ type Request struct {
 // Apply returns the store's state after the request. A store must do the same atomically and durably, and respond with
 // the result.
 func (r Request) Apply(stored View) View {
-	if r.Swap && stored == r.Old {
+	if r.Swap && stored.Record == r.Old.Record && stored.Server == r.Old.Server {
 		stored.Record = r.New
 	}
 	return stored

@@ -20,7 +20,7 @@ type Failure struct {
 	Store string `head:"qiao-store"`
 	// The node is overloaded, and the request had no effect. Wait at least this long before you retry.
 	Busy Millis `head:"qiao-busy"`
-	// The node is shutting down. Begin new transactions on another node, or wait until this node is back.
+	// The node is shutting down, and the request had no effect. Send it and new transactions to another node, or wait until this node is back.
 	Leaving bool `head:"qiao-leaving"`
 	// Used only between nodes: another node may be the leader now. The values are the same as for `qiao-store`.
 	Again string `head:"qiao-again"`

@@ -10,13 +10,15 @@
 --          8 key of the tombstones, 9 the XID, 10 the score of its tombstone or ''
 --          11 what the key of a transaction's hash begins with
 --          12 how many rows must be free or its own, then their keys
---          then each command, with the number of its words before it; if the first is GET, it must find nothing
--- Answers a list, for each: 0 done, 1 moved on, 2 the lease is gone,
+--          then each command, with the number of its words before it. TERM may come first, with the arguments of view,
+--          the record's Fence and Outside. If the next is GET, it must find nothing
+-- Answers a list, for each: 0 done, 1 moved on, 2 the lease is gone, 3 the term is over,
 --          {n, transaction's id, branch, XID, status} the n-th row has a holder,
 --          {value} what that GET has found,
 --          a text: an error of Redis in the middle
 local call = redis.call
 local token -- of the lease, which is the same for all: read once
+local record, outside, shared -- likewise, until a write outside of a term
 
 local function apply(key, packed)
   local words = cmsgpack.unpack(packed)
@@ -41,11 +43,18 @@ local function apply(key, packed)
     local holder = call('HGET', words[i], 'xid')
     if holder and holder ~= words[9] then
       local lock = call('HMGET', words[i], 'transactionId', 'branchId')
-      local held = redis.pcall('HGET', words[11] .. (lock[1] or ''), 'status') -- it may be damaged
-      return {i - 12, lock[1] or '', lock[2] or '0', holder, type(held) == 'string' and held or '0'}
+      return {i - 12, lock[1] or '', lock[2] or '0', holder, statusOf(words[11] .. (lock[1] or ''))}
     end
   end
   local at, last = 13 + rows, #words
+  if words[at + 1] == 'TERM' then
+    if not record then record, outside, shared = view(words[at + 2], words[at + 3], words[at + 4]) end
+    local fence = words[at + 5]
+    if string.sub(record, 1, #fence) ~= fence or outside ~= tonumber(words[at + 6]) or shared == 1 then return 3 end
+    at = at + 7
+  else
+    record = nil
+  end
   if words[at + 1] == 'GET' then
     local found = call('GET', words[at + 2])
     if found then return {found} end

@@ -5,8 +5,7 @@ for i = 3, #ARGV do
   local holder = redis.call('HGET', ARGV[i], 'xid')
   if holder and holder ~= ARGV[2] then
     local lock = redis.call('HMGET', ARGV[i], 'transactionId', 'branchId')
-    local held = redis.pcall('HGET', ARGV[1] .. (lock[1] or ''), 'status') -- it may be damaged
-    return {i - 2, lock[1] or '', lock[2] or '0', holder, type(held) == 'string' and held or '0'}
+    return {i - 2, lock[1] or '', lock[2] or '0', holder, statusOf(ARGV[1] .. (lock[1] or ''))}
   end
 end
 return {}

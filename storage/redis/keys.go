@@ -55,6 +55,9 @@ func (k keys) lease(worker int) string { return k.leases() + strconv.Itoa(worker
 // used when the lease keys have no TTL (see node.leaseWithoutTTL).
 func (k keys) leaseExpiries() string { return k.prefix + "QIAO_LEASE_ENDS" }
 
+// election names the hash in which the nodes elect an active node.
+func (k keys) election() string { return k.prefix + "QIAO_ELECTION" }
+
 // confirmed names a dummy key that is written before a WAIT, to check that the replicas have all earlier writes.
 func (k keys) confirmed() string { return k.prefix + "QIAO_CONFIRMED" }
 

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
 )
 
 // A transaction is stored in one of two forms. Seata's form has a hash for the transaction, a hash for each branch, and
@@ -57,7 +58,7 @@ func (p *plan) setLean(before, after *record) {
 		fields = append(fields, "xid", after.XID)
 	}
 	if before.Global.Status != after.Global.Status {
-		fields = append(fields, "status", strconv.Itoa(int(after.Global.Status)))
+		fields = append(fields, "status", strconv.Itoa(int(shared.SeataStatus(&after.Global))))
 	}
 	if before.Global.Labels != after.Global.Labels {
 		fields = append(fields, labelsField, string(after.Global.Labels))

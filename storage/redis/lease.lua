@@ -7,6 +7,7 @@
 -- this node's again, 3 when it stays as nobody else is there. A lease that ended may be taken up as long as nobody has had the
 -- worker id since; who gives it back leaves "left" as its holder, and a holder that is
 -- missing was lost by Redis.
+local function left(token) return string.find(token, '%.elects$') and 'gone' or 'left' end -- see view.lua
 local holder = redis.call('GET', KEYS[1])
 local last = redis.call('HGET', ARGV[2], ARGV[3])
 local mine = not last or string.sub(last, 1, #ARGV[4] + 1) == ARGV[4] .. ' '
@@ -23,7 +24,7 @@ if ARGV[1] == 'leave' or ARGV[1] == 'part' then
     redis.call('DEL', KEYS[1])
     redis.call('HDEL', ARGV[9], ARGV[3])
   end
-  if mine then redis.call('HSET', ARGV[2], ARGV[3], 'left') end
+  if mine then redis.call('HSET', ARGV[2], ARGV[3], left(ARGV[4])) end
   return 1
 end
 if holder and holder ~= ARGV[4] then return 0 end
@@ -34,7 +35,7 @@ if ARGV[1] == 'take' and ARGV[5] ~= '' then
   for i = 1, #holders, 2 do
     local token, address = string.match(holders[i + 1], '^(%S+) (.*)$')
     if address == ARGV[5] and redis.call('GET', leases .. holders[i]) ~= token then
-      redis.call('HSET', ARGV[2], holders[i], 'left')
+      redis.call('HSET', ARGV[2], holders[i], left(token))
     end
   end
 end

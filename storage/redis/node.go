@@ -2,7 +2,6 @@ package redis
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"strconv"
@@ -45,7 +44,7 @@ type node struct {
 
 // join takes the lease on an unused worker id.
 func (s *Store) join(ctx context.Context, d Durability) (*node, error) {
-	n := &node{store: s, token: rand.Text()}
+	n := &node{store: s, token: shared.NewToken(s.cfg.Elects)}
 	if d.evictsLeases() {
 		n.leaseWithoutTTL = "1"
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
@@ -60,6 +61,9 @@ type plan struct {
 type planner struct {
 	keys
 	lease, token string // the key of this node's lease, and its token
+	elects       bool   // Config.Elects
+	// term is the record of the term in which the Batch may be written. It is zero if the Batch is not fenced.
+	term election.Record
 }
 
 // plan returns the plan that applies b to the transaction whose current record is before. token is unique to this Batch
@@ -95,7 +99,9 @@ func (n planner) plan(before *record, b *storage.Batch, token string) (*plan, er
 		p.words.add(p.rows(), string(row))
 	}
 
+	n.addFence(p)
 	p.takeIdempotencyKey(b)
+	n.countUnfenced(p)
 	if after.Finished() {
 		p.finish(before, after, b)
 	} else {
@@ -132,7 +138,7 @@ type preconditions struct {
 func (n planner) start(before, after *record, x string, e preconditions) *plan {
 	p := &plan{keys: n.keys, key: n.global(after.Global.ID), next: after, words: newPackedArgs(), tombstone: e.tombstone}
 	for _, word := range []string{
-		n.lease, n.token, e.mark, after.mark, strconv.Itoa(int(before.Global.Status)), strconv.Itoa(e.branches),
+		n.lease, n.token, e.mark, after.mark, strconv.Itoa(int(shared.SeataStatus(&before.Global))), strconv.Itoa(e.branches),
 		n.branches(x), n.tombstones(), x, e.tombstone, n.globals(),
 	} {
 		p.words.add(word)
@@ -234,11 +240,13 @@ func globalChanges(before, after *storage.Global, existed bool) []string {
 		}
 	}
 	number("transactionId", before.ID, after.ID)
-	number("status", int64(before.Status), int64(after.Status))
+	oldStatus, oldTimeout := shared.SeataFields(before)
+	newStatus, newTimeout := shared.SeataFields(after)
+	number("status", int64(oldStatus), int64(newStatus))
 	text("applicationId", before.ApplicationID, after.ApplicationID)
 	text("transactionServiceGroup", before.Group, after.Group)
 	text("transactionName", before.Name, after.Name)
-	number("timeout", int64(before.TimeoutMillis), int64(after.TimeoutMillis))
+	number("timeout", int64(oldTimeout), int64(newTimeout))
 	number("beginTime", before.BeganAt, after.BeganAt)
 	if !existed {
 		fields = append(fields, "applicationData", "")

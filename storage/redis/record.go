@@ -41,10 +41,18 @@ type record struct {
 	listedBranches int
 }
 
+// disguisedPrefix begins the mark of a transaction that is shared.Disguised. Earlier releases take such a transaction
+// for damaged, and so leave it and its locks alone.
+const disguisedPrefix = "tracked:"
+
 // newMark returns the mark for the state s, written by the Batch with the given token.
 func newMark(s *storage.State, token string) string {
-	return strconv.FormatUint(s.Revision, 10) + " " + token + " " +
-		strconv.Itoa(int(s.Global.Status)) + " " + strconv.Itoa(len(s.Branches))
+	prefix := ""
+	if shared.Disguised(&s.Global) {
+		prefix = disguisedPrefix
+	}
+	return prefix + strconv.FormatUint(s.Revision, 10) + " " + token + " " +
+		strconv.Itoa(int(shared.SeataStatus(&s.Global))) + " " + strconv.Itoa(len(s.Branches))
 }
 
 // isForeign reports whether another program, such as a Java coordinator, has created or changed the transaction. Such a
@@ -52,7 +60,7 @@ func newMark(s *storage.State, token string) string {
 func (r *record) isForeign() bool {
 	_, afterRevision, _ := strings.Cut(r.mark, " ")
 	_, marked, _ := strings.Cut(afterRevision, " ") // skip the token
-	actual := strconv.Itoa(int(r.Global.Status)) + " " + strconv.Itoa(len(r.Branches))
+	actual := strconv.Itoa(int(shared.SeataStatus(&r.Global))) + " " + strconv.Itoa(len(r.Branches))
 	return marked != actual || len(r.danglingBranchKeys) > 0
 }
 
@@ -110,7 +118,11 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 	if !idsMatch {
 		return nil, fmt.Errorf("fields xid and transactionId of %s are %.80q and %d: write the values with which the key ends", key, r.XID, r.Global.ID)
 	}
-	if revision, _, found := strings.Cut(r.mark, " "); found {
+	mark, disguised := strings.CutPrefix(r.mark, disguisedPrefix)
+	if disguised {
+		shared.Undisguise(&r.Global)
+	}
+	if revision, _, found := strings.Cut(mark, " "); found {
 		r.Revision, err = strconv.ParseUint(revision, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("field qiao_mark of %s is %.40q: delete the field", key, r.mark)

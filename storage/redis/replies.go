@@ -130,10 +130,12 @@ func batchResult(reply any, n int) (any, error) {
 
 // These are the numeric results of apply.lua. resultDone means that the Batch is written. resultMoved means that the
 // transaction has changed since the Batch was planned. resultFenced means that this node does not hold its lease.
+// resultDeposed means that the Batch's term is over.
 const (
-	resultDone   = 0
-	resultMoved  = 1
-	resultFenced = 2
+	resultDone    = 0
+	resultMoved   = 1
+	resultFenced  = 2
+	resultDeposed = 3
 )
 
 // decodeLockHeld decodes the reply with which apply.lua or check.lua reports a lock conflict on one of rows. The reply is a

@@ -61,15 +61,21 @@ var (
 	notesBody string
 	//go:embed groups.lua
 	groupsBody string
+	//go:embed holder.lua
+	holderBody string
+	//go:embed view.lua
+	viewBody string
+	//go:embed elect.lua
+	electBody string
 )
 
 var (
-	applyScript = newScript("", applyBody)
+	applyScript = newScript("", viewBody+holderBody+applyBody)
 	// applyAllowOOMScript is applyScript with permission to run when Redis is out of memory. It is used for Batches that add
 	// nothing, so that open transactions can still finish.
-	applyAllowOOMScript = newScript("allow-oom", applyBody)
+	applyAllowOOMScript = newScript("allow-oom", viewBody+holderBody+applyBody)
 	loadScript          = newScript("no-writes", loadBody)
-	checkScript         = newScript("no-writes", checkBody)
+	checkScript         = newScript("no-writes", holderBody+checkBody)
 	foreignScript       = newScript("no-writes", foreignBody)
 	purgeScript         = newScript("allow-oom", clockBody+purgeBody)
 	leaseScript         = newScript("allow-oom", clockBody+leaseBody)
@@ -79,13 +85,14 @@ var (
 	noteScript     = newScript("allow-oom", noteBody)
 	notesScript    = newScript("no-writes", notesBody)
 	groupsScript   = newScript("no-writes", groupsBody)
+	electScript    = newScript("allow-oom", viewBody+electBody)
 	// confirmScript makes a dummy write, so that a WAIT after it covers all earlier writes.
 	confirmScript = newScript("allow-oom", "return redis.call('SET', KEYS[1], '')")
 )
 
 var allScripts = []script{
 	applyScript, applyAllowOOMScript, loadScript, checkScript, foreignScript, purgeScript, leaseScript, nodesScript, handoverScript,
-	noteScript, notesScript, groupsScript, confirmScript,
+	noteScript, notesScript, groupsScript, electScript, confirmScript,
 }
 
 // loadScripts loads all scripts into Redis's script cache, which is empty after a restart.

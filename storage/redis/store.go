@@ -66,6 +66,8 @@ type Config struct {
 	Node string
 	// Lease is how long a silent node keeps its worker id and its share of the due transactions. The default is 6 s.
 	Lease time.Duration
+	// Elects announces that this node takes part in the election of an active node: see shared.Electoral.
+	Elects bool
 	// Logger receives warnings about possible data loss, and about restarts and failovers of Redis. If it is nil,
 	// nothing is logged.
 	Logger *slog.Logger
@@ -230,7 +232,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.planner = planner{keys: s.keys, lease: s.keys.lease(s.node.WorkerID()), token: s.node.token}
+	s.planner = planner{keys: s.keys, lease: s.keys.lease(s.node.WorkerID()), token: s.node.token, elects: s.cfg.Elects}
 	found, err := s.adoptAll(ctx)
 	if err != nil {
 		return err
@@ -266,7 +268,7 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 		if err != nil {
 			return err
 		}
-		return s.enqueue(before, b, done)
+		return s.enqueue(s.planner, before, b, done)
 	})
 }
 
@@ -280,7 +282,9 @@ func (s *Store) checkWritable() error {
 
 // Submit implements storage.Store. It does not read from Redis. If the cache lacks the transaction at the Batch's
 // revision, Submit returns storage.ErrMoved, and the caller should Load the transaction.
-func (s *Store) Submit(b *storage.Batch, done func(error)) error {
+func (s *Store) Submit(b *storage.Batch, done func(error)) error { return s.submit(s.planner, b, done) }
+
+func (s *Store) submit(with planner, b *storage.Batch, done func(error)) error {
 	if err := s.checkWritable(); err != nil {
 		return err
 	}
@@ -291,15 +295,15 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 	if before == nil {
 		return storage.ErrMoved
 	}
-	return s.enqueue(before, b, done)
+	return s.enqueue(with, before, b, done)
 }
 
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return false }
 
 // enqueue plans b and queues it for the writers. done receives the result.
-func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) error {
-	p, err := s.planner.plan(before, b, s.batchToken())
+func (s *Store) enqueue(with planner, before *record, b *storage.Batch, done func(error)) error {
+	p, err := with.plan(before, b, s.batchToken())
 	if err != nil {
 		return err
 	}

@@ -207,6 +207,8 @@ func (s *Store) interpretReply(r *request, reply any, err error, tries int) (f f
 		if tries < maxFencedTries && s.node.Fit() == nil {
 			return unavailable, true, nil
 		}
+	case int64(resultDeposed):
+		err = shared.ErrDeposed
 	default:
 		if err := idempotencyKeyError(reply); err != nil {
 			return 0, false, err

@@ -62,6 +62,8 @@ type Node struct {
 	cfg    Config
 	leases Leases
 	worker atomic.Int64
+	// takesAll is set by TakeAllWork.
+	takesAll atomic.Bool
 
 	mu sync.Mutex
 	// live lists all nodes that hold a worker id, sorted by that id.
@@ -316,12 +318,15 @@ func (n *Node) Nodes() []storage.Node {
 	return slices.Clone(n.live)
 }
 
+// TakeAllWork sets whether Mine is true for every transaction, as on the elected node.
+func (n *Node) TakeAllWork(all bool) { n.takesAll.Store(all) }
+
 // Mine reports whether this node is responsible for the timeout and the retries of the transaction with the given id. A
 // hash of the id assigns each transaction to one of the live nodes.
 func (n *Node) Mine(id int64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.live) == 0 {
+	if len(n.live) == 0 || n.takesAll.Load() {
 		return true
 	}
 	// Fibonacci hashing: multiply by 2^64 divided by the golden ratio, and use the high bits.

@@ -151,7 +151,7 @@ func (c *change) addTransaction(g *group, x string, before, after *record) {
 		// Find out whether the status is the only column that changes.
 		was := before.Global
 		was.Status = after.Global.Status
-		after.statusOnly = sameRow(&was, &after.Global)
+		after.statusOnly = sameRow(&was, &after.Global) && !shared.Disguised(&before.Global) // The disguise includes the timeout.
 		c.updated = append(c.updated, after)
 	}
 	if shared.Rolls(after.Global.Status) && !shared.Rolls(before.Global.Status) {

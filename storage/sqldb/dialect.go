@@ -52,8 +52,15 @@ type dialect struct {
 	// sendSeparately is true if every statement must be sent separately. A Galera node may roll back an SQL transaction
 	// between two statements of one script, report no error, and commit the remaining statements.
 	sendSeparately bool
+	// limitIdle returns a statement that makes the database end the session if it is idle for limit inside the current SQL
+	// transaction. restore, unless it is "", must follow the end of the transaction. timeout is Config.Timeout.
+	limitIdle func(limit, timeout time.Duration) (set, restore string)
 	// galeraQuery reports whether the server is a Galera node. It is "" if the server cannot be one.
 	galeraQuery string
+	// groupQuery reports whether the server belongs to a MySQL replication group. It is "" if the server cannot.
+	groupQuery string
+	// serverID is an expression for a number that changes when a replica becomes the primary, but not at a restart.
+	serverID string
 	// keepGreatest is the clause that makes an INSERT into qiao_ids keep the greater of the old and the new last_id.
 	keepGreatest string
 	// nowMillis is an expression for the current time in Unix milliseconds. Neither it nor nowMicros may be based on
@@ -135,7 +142,12 @@ var mysqlDialect = &dialect{
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q FORCE INDEX (PRIMARY) LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
 	multiQuery:  true,
 	galeraQuery: "SELECT @@wsrep_on",
-	literal:     mysqlLiteral,
+	limitIdle: func(limit, timeout time.Duration) (set, restore string) {
+		return "SET SESSION " + mysqlIdleLimits(limit, limit), "SET SESSION " + mysqlIdleLimits(2*timeout+maxIdleTime, 2*timeout)
+	},
+	groupQuery: "SELECT COALESCE(@@group_replication_group_name,'')<>''",
+	serverID:   "@@server_id",
+	literal:    mysqlLiteral,
 	upsert: func(_ string, columns []string) string {
 		sets := make([]string, len(columns))
 		for i, c := range columns {
@@ -203,10 +215,15 @@ var postgresqlDialect = &dialect{
 	ddl:       schema.PostgreSQL,
 	revisionsQuery: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
+	limitIdle: func(limit, _ time.Duration) (set, restore string) {
+		return fmt.Sprint("SET LOCAL idle_in_transaction_session_timeout=", 1000*seconds(limit)), ""
+	},
 	revisionsLockClause: " OF q",
 	durabilityQuery:     "SELECT CASE current_setting('synchronous_commit') WHEN 'off' THEN 'synchronous_commit=on' ELSE '' END",
 	readOnlyQuery:       "SELECT current_setting('transaction_read_only')='on'",
-	literal:             postgresqlLiteral,
+	// The name of a WAL file begins with its timeline, in hexadecimal.
+	serverID: "('x'||LEFT(pg_walfile_name(pg_current_wal_lsn()),8))::bit(32)::bigint",
+	literal:  postgresqlLiteral,
 	upsert: func(key string, columns []string) string {
 		sets := make([]string, len(columns))
 		for i, c := range columns {
@@ -296,12 +313,17 @@ func mysqlConnector(dsn string, timeout time.Duration, passwordNow func() string
 	}
 	// The session timeouts ensure that the locks of a disconnected node are released
 	// soon. Strict mode is needed because the server would otherwise store a
-	// question mark for a character that a table cannot hold. Only MariaDB 10.3 and
-	// later execute the SQL comment that starts with M!100300.
+	// question mark for a character that a table cannot hold.
 	setting := fmt.Sprintf("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"+
-		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, wait_timeout=%[2]d /*M!100300 , idle_transaction_timeout=%[3]d */",
-		seconds(timeout/5), seconds(2*timeout+maxIdleTime), seconds(2*timeout))
+		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, %[2]s",
+		seconds(timeout/5), mysqlIdleLimits(2*timeout+maxIdleTime, 2*timeout))
 	return sessionConnector{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", groupConsistencySQL}}, nil
+}
+
+// mysqlIdleLimits returns the assignments that limit how long a session may be idle at all, and inside an SQL transaction.
+// Only MariaDB 10.3 and later have the second limit, and execute its comment.
+func mysqlIdleLimits(idle, inTransaction time.Duration) string {
+	return fmt.Sprintf("wait_timeout=%d /*M!100300 , idle_transaction_timeout=%d */", seconds(idle), seconds(inTransaction))
 }
 
 // groupConsistencySQL makes a session in a MySQL replication group wait until its server has applied the group's commits.

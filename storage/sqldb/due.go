@@ -164,7 +164,7 @@ func (s *Store) countOwned(due []dueTransaction) int {
 func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, javaPresent bool) ([]dueTransaction, error) {
 	query := "SELECT q.xid, 0, q.due_at FROM qiao_global q"
 	if javaPresent {
-		query = "SELECT q.xid, g.status, q.due_at FROM qiao_global q JOIN global_table g ON g.xid=q.xid"
+		query = "SELECT q.xid, " + undisguisedStatus + ", q.due_at FROM qiao_global q JOIN global_table g ON g.xid=q.xid"
 	}
 	st := s.dialect.statement(query + " WHERE q.due_at>0 AND q.due_at<=").param(now)
 	if after.at > 0 {
@@ -187,14 +187,14 @@ func (s *Store) listStrays(ctx context.Context, now int64, limit int, javaPresen
 	if javaPresent {
 		deadline -= timeoutGrace.Milliseconds()
 	}
-	// The query selects transactions by their status number:
+	// The query skips disguised transactions, and selects the others by their status number:
 	//   - 3, 5, 6, 7 and 8 (retrying, timed out, or committing asynchronously) are due immediately.
 	//   - 1 (Begin) is due at the timeout, if the transaction has no row in qiao_global.
 	//   - 2 and 4 (Committing and Rollbacking) are due once Java has abandoned the transaction.
 	//   - Any other status is due once the row has stayed unchanged for javaQuietSeconds.
 	st := s.dialect.statement(`SELECT g.xid, g.status, 0 FROM global_table g
 		LEFT JOIN qiao_global q ON q.transaction_id=g.transaction_id AND q.xid=g.xid
-		WHERE (q.transaction_id IS NULL OR q.decided<>g.status) AND (g.status IN (3,5,6,7,8)
+		WHERE (q.transaction_id IS NULL OR q.decided<>g.status AND (q.decided>=0 OR g.status<>14)) AND (g.status IN (3,5,6,7,8)
 		OR g.status=1 AND q.transaction_id IS NULL AND g.begin_time+g.timeout<=`).param(deadline)
 	st.add(" OR g.status NOT IN (1,2,3,4,5,6,7,8) AND " + quiet + " OR g.status IN (2,4) AND ")
 	if javaPresent {

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
@@ -306,7 +307,7 @@ func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 		s := open(t, cfg)
 		w := spareWriter(s)
 		state := begin(t, s, 100, "t:1")
-		_, err := w.commit([]*storage.Batch{{XID: state.XID, Revision: 1, UnlockAll: true}}, false)
+		_, err := w.commit([]*storage.Batch{{XID: state.XID, Revision: 1, UnlockAll: true}}, election.Record{}, false)
 		require.NoError(t, err)
 		mark := fmt.Sprintf("SELECT last_id FROM qiao_ids WHERE worker=%d", w.markKey)
 		before := ids(t, s.db, mark)

@@ -63,3 +63,19 @@ func TestAGaleraNodeUndoesATransaction(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, notes)
 }
+
+// The nodes of the election use different primaries, which do not see each other's row locks.
+func TestElectionOnSeveralPrimaries(t *testing.T) {
+	if !*long {
+		testenv.LeftTo(t, "make stores")
+	}
+	for kind, start := range map[string]func(*testing.T) []string{
+		"mariadb": func(t *testing.T) []string { return testenv.GaleraCluster(t, 2) },
+		"mysql":   func(t *testing.T) []string { return testenv.MySQLGroup(t, 2, true /* multiPrimary */) },
+	} {
+		t.Run(kind, func(t *testing.T) {
+			dsns := start(t)
+			testElection(t, Config{Type: kind, DSN: dsns[0], CreateTables: true}, Config{Type: kind, DSN: dsns[1], CreateTables: true})
+		})
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
@@ -24,6 +25,8 @@ import (
 // longer in the state that the Batch expects.
 type group struct {
 	batches []*storage.Batch
+	// term is the request.term of all Batches.
+	term election.Record
 	// results has the outcome of each Batch: nil, unless it was refused.
 	results []error
 	// wanted has, for each Batch, the rows that its new branches want to lock.
@@ -111,6 +114,8 @@ func newGroup(batches []*storage.Batch) *group {
 	}
 	return g
 }
+
+func (g *group) isFenced() bool { return g.term.Epoch != 0 }
 
 // xids returns the sorted XIDs of the Batches that have not been refused.
 func (g *group) xids() []string {

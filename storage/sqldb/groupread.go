@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
 )
 
 // This file has the queries with which the writer loads a group. A group is a set of
@@ -284,7 +285,7 @@ func (g *group) lockQueries(d *dialect, cached map[string]*record, uncachedXIDs 
 			return err // the transaction is not cached, or its cached record is stale
 		}
 		g.before[r.XID] = r
-		statusDiffers := status != int64(r.Global.Status)
+		statusDiffers := status != int64(shared.SeataStatus(&r.Global))
 		countDiffers := branches >= 0 && branches != int64(len(r.Branches)) // -1 means that they were not counted
 		if statusDiffers || countDiffers {
 			*foreignWrite = true
@@ -352,9 +353,12 @@ func holderQueries(d *dialect, wanted []storage.RowKey, holders map[storage.RowK
 	})
 }
 
+// undisguisedStatus is an expression for the status of the transaction g, or 0 if it is missing. See shared.SeataFields.
+const undisguisedStatus = "CASE WHEN g.status=14 AND g.timeout<0 THEN 1 ELSE COALESCE(g.status,0) END"
+
 // selectLocks is the start of a query for row locks, with their holders' statuses.
 // The %s takes an index hint.
-const selectLocks = `SELECT l.row_key, COALESCE(l.xid,''), l.branch_id, COALESCE(g.status,0)
+const selectLocks = `SELECT l.row_key, COALESCE(l.xid,''), l.branch_id, ` + undisguisedStatus + `
 	FROM lock_table l%s LEFT JOIN global_table g ON g.xid = l.xid`
 
 func scanLock(rows *sql.Rows) (row storage.RowKey, h holder, err error) {
@@ -458,6 +462,10 @@ func scanRecord(rows *sql.Rows) (*record, *scannedBranch, error) {
 		return r, nil, err
 	}
 	g.Labels = storage.ParseLabels(labels)
+	disguised := numbers.decided == decidedOfDisguised
+	if disguised {
+		numbers.decided = int64(protocol.StatusBegin)
+	}
 	// Report the first invalid column. All valid columns are stored in r.
 	err = cmp.Or(checkID(r),
 		setInRange(&g.Status, numbers.status, int64(protocol.StatusStopRollbackOrRollbackRetry), "status in global_table"),
@@ -466,6 +474,9 @@ func scanRecord(rows *sql.Rows) (*record, *scannedBranch, error) {
 		setInRange(&r.outcome, numbers.outcome, math.MaxInt8, "outcome in qiao_global"))
 	if err != nil {
 		return r, nil, r.damageError(0, err)
+	}
+	if disguised {
+		shared.Undisguise(g)
 	}
 	if !branchID.Valid {
 		return r, nil, nil // the transaction has no branches

@@ -23,9 +23,13 @@ import (
 // The row is created in advance, so that it can be locked. The other rows of
 // qiao_ids are keyed by worker id, the number that a node leases to keep its ids
 // unique. The mark's key is -1-n for worker n, which cannot collide with them,
-// because worker ids are never negative.
-func (w *writer) prepareMark(ctx context.Context) error {
+// because worker ids are never negative. Fenced groups have a mark of their own, so
+// that the other marks reveal each write outside of a term.
+func (w *writer) prepareMark(ctx context.Context, fenced bool) error {
 	mark := -1 - int64(w.s.node.WorkerID())
+	if fenced {
+		mark += fencedMarks
+	}
 	if mark == w.markKey {
 		return nil
 	}

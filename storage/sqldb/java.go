@@ -121,6 +121,13 @@ func (j *javaTracker) present() bool {
 	return time.Since(j.lastSeen) < j.memory
 }
 
+// latestTrace returns the time of Java's latest trace in Unix seconds, or 0 if there is none.
+func (j *javaTracker) latestTrace() int64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.lastSeenUnix
+}
+
 // strayScanDue reports whether it is time to look for strays (see Store.listStrays). If so, it restarts the interval.
 // javaPresent is the result of present.
 func (j *javaTracker) strayScanDue(javaPresent bool) bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
@@ -187,7 +188,7 @@ func TestARowIsNotHandedOverByWhoDoesNotHoldIt(t *testing.T) {
 		results, err := spareWriter(s).commit([]*storage.Batch{
 			{XID: first.XID, Revision: first.Revision, UnlockAll: true},
 			{XID: second.XID, Revision: second.Revision, Add: []storage.Branch{{ID: 2005, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1", Locked: true}}},
-		}, false)
+		}, election.Record{}, false)
 		require.NoError(t, err)
 		require.NoError(t, results[0])
 		var held *storage.LockHeld

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/storage"
@@ -144,5 +146,35 @@ func TestANodeIsReplaced(t *testing.T) {
 			return last.Err() != nil || len(ids(t, last.db, "SELECT worker FROM qiao_node WHERE token='"+last.node.token+"'")) == 1
 		}, time.Minute, 20*time.Millisecond)
 		require.NoError(t, last.Err())
+	})
+}
+
+// A node that freezes while it writes a group keeps its rows for less time than another node waits for them.
+func TestAFrozenWriterDoesNotStopAnotherNode(t *testing.T) {
+	onEach(t, func(t *testing.T, cfg Config) {
+		healthy := open(t, cfg)
+		cfg.Timeout = 30 * time.Second // Its sessions may be idle for a minute, unless they write a group.
+		frozen := open(t, cfg)
+		state := begin(t, frozen, 100, "t:1")
+		decide := &storage.Batch{XID: state.XID, Revision: state.Revision, UnlockAll: true}
+
+		// The writer asks whether Java is present after it has locked its rows.
+		hasLocked, thaw := make(chan struct{}), make(chan struct{})
+		freeze := sync.OnceFunc(func() {
+			close(hasLocked)
+			<-thaw
+		})
+		frozen.cache.javaPresent = func() bool {
+			freeze()
+			return false
+		}
+		result := make(chan error)
+		go func() { result <- frozen.Apply(t.Context(), decide) }()
+		<-hasLocked
+		before := healthy.attempts.Load()
+		assert.NoError(t, healthy.Apply(t.Context(), decide))
+		assert.EqualValues(t, 1, healthy.attempts.Load()-before, "its wait for the lock has not timed out")
+		close(thaw)
+		require.ErrorIs(t, <-result, storage.ErrMoved)
 	})
 }

@@ -3,7 +3,6 @@ package sqldb
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -43,7 +42,7 @@ type node struct {
 // join checks whether Seata's Java coordinators use the same tables, and then leases
 // an unused worker id.
 func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
-	n := &node{s: s, token: rand.Text(), address: cfg.Address, lease: cfg.Lease}
+	n := &node{s: s, token: shared.NewToken(cfg.Elects), address: cfg.Address, lease: cfg.Lease}
 	n.Node = shared.NewNode(shared.Config{Server: "the database", Address: cfg.Address, Lease: cfg.Lease, Logger: cfg.Logger}, n)
 	n.java = newJavaTracker(n, cfg)
 	// Detection may have to wait, so do it before taking the lease, which could

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -378,7 +379,7 @@ func TestNodesLockInOneOrder(t *testing.T) {
 				_, err := spareWriter(s).commit([]*storage.Batch{
 					{XID: first.XID, Revision: 1, Add: []storage.Branch{{ID: int64(300 + i), Type: protocol.TypeTCC}}},
 					{XID: second.XID, Revision: 1, Add: []storage.Branch{{ID: int64(400 + i), Type: protocol.TypeTCC}}},
-				}, false)
+				}, election.Record{}, false)
 				assert.NoError(t, err)
 			})
 		}

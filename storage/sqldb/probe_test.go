@@ -20,7 +20,7 @@ func TestAnInterruptedProbeIsAnError(t *testing.T) {
 			d := *opened.dialect
 			replace(&d, query)
 			s := &Store{dialect: &d, db: opened.db, timeout: opened.timeout, widths: opened.widths}
-			return s.probe(t.Context())
+			return s.probe(t.Context(), false /* elects */)
 		}
 		require.NoError(t, probe("SELECT @@no_such_variable"), name)
 		require.ErrorContains(t, probe("KILL QUERY CONNECTION_ID()"), "Error 1317", name)

@@ -44,6 +44,8 @@ type Config struct {
 	// Lease is how long a node keeps its worker id (see Store.WorkerID), and its
 	// share of timeouts and retries, without a renewal. The default is 6 s.
 	Lease time.Duration
+	// Elects announces that this node takes part in the election of an active node: see shared.Electoral.
+	Elects bool
 	// Logger receives the problems that are not returned to a caller as errors. The default discards them.
 	Logger *slog.Logger
 
@@ -83,7 +85,9 @@ type Store struct {
 	pooled bool
 	// maxPacket is the largest size of a statement in bytes, or 0 if there is no limit.
 	maxPacket int64
-	node      *node
+	// serverID is an SQL expression for election.View.Server. It is set only with Config.Elects.
+	serverID string
+	node     *node
 
 	queue   *shared.Queue[request]
 	cache   *recordCache
@@ -189,7 +193,7 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := s.probe(ctx); err != nil {
+	if err := s.probe(ctx, cfg.Elects); err != nil {
 		return err
 	}
 	s.node, err = s.join(ctx, cfg)
@@ -198,7 +202,7 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 
 // probe detects the properties of the database that the store must adapt to or warn about: Galera, durability settings,
 // read-only replicas, index names, poolers, the collation of row keys, and the packet size.
-func (s *Store) probe(ctx context.Context) (err error) {
+func (s *Store) probe(ctx context.Context, elects bool) (err error) {
 	var galera bool
 	if s.dialect.galeraQuery != "" {
 		if err := s.readSetting(ctx, s.dialect.galeraQuery, &galera); err != nil {
@@ -212,6 +216,11 @@ func (s *Store) probe(ctx context.Context) (err error) {
 		d.multiQuery = false
 		d.sendSeparately = true
 		s.dialect = &d
+	}
+	if elects {
+		if err := s.probeServerID(ctx, galera); err != nil {
+			return err
+		}
 	}
 	if err := s.readSetting(ctx, s.dialect.durabilityQuery, &s.missingDurability); err != nil {
 		return err
@@ -308,13 +317,17 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 
 // Submit implements storage.Store.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
+	return s.submit(request{batch: b, done: done, since: time.Now()})
+}
+
+func (s *Store) submit(r request) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
-	if err := errors.Join(s.node.checkWritable(), s.widths.check(b), s.fitsPacket(b)); err != nil {
+	if err := errors.Join(s.node.checkWritable(), s.widths.check(r.batch), s.fitsPacket(r.batch)); err != nil {
 		return err
 	}
-	return s.queue.Put(request{batch: b, done: done, since: time.Now()})
+	return s.queue.Put(r)
 }
 
 // ReadsAtOnce implements storage.Store. It is false, because a read waits for the database.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"strings"
 	"time"
 )
 
@@ -13,6 +14,8 @@ type transaction struct {
 	conn         *sql.Conn
 	d            *dialect
 	begun, ended bool
+	// prologue follows START TRANSACTION, and epilogue follows COMMIT or ROLLBACK. Each is "", or begins with a semicolon.
+	prologue, epilogue string
 }
 
 // newTransaction takes a connection from the pool, and returns a transaction on it. The caller must close the transaction.
@@ -24,6 +27,20 @@ func (s *Store) newTransaction(ctx context.Context) (*transaction, error) {
 	return &transaction{conn: conn, d: s.dialect}, nil
 }
 
+// idleShare limits how long the writer may be silent inside an SQL transaction, as a share of Config.Timeout. The limit must
+// be shorter than the time for which another node waits for a lock.
+const idleShare = 10
+
+// endIfFrozen makes the database roll the transaction back soon if this process freezes, so that its locks do not stop
+// the other nodes. Call it before the first statement.
+func (t *transaction) endIfFrozen(timeout time.Duration) {
+	set, restore := t.d.limitIdle(timeout/idleShare, timeout)
+	t.prologue = ";" + set
+	if restore != "" {
+		t.epilogue = ";" + restore
+	}
+}
+
 // begin starts the transaction if it has not started yet, and returns the SQL to send for text. It either prefixes text
 // with START TRANSACTION, or sends that statement separately.
 func (t *transaction) begin(ctx context.Context, text string) (string, error) {
@@ -32,9 +49,9 @@ func (t *transaction) begin(ctx context.Context, text string) (string, error) {
 	}
 	t.begun = true
 	if t.d.multiQuery {
-		return "START TRANSACTION;" + text, nil
+		return "START TRANSACTION" + t.prologue + ";" + text, nil
 	}
-	_, err := t.conn.ExecContext(ctx, "START TRANSACTION")
+	_, err := t.conn.ExecContext(ctx, "START TRANSACTION"+t.prologue)
 	return text, err
 }
 
@@ -56,11 +73,20 @@ func (t *transaction) ExecContext(ctx context.Context, text string, args ...any)
 	return t.conn.ExecContext(ctx, text, args...)
 }
 
-// commit commits the transaction. After an error, the outcome is unknown.
-func (t *transaction) commit(ctx context.Context) error {
-	_, err := t.conn.ExecContext(ctx, "COMMIT")
-	t.ended = err == nil
-	return err
+// commit runs the statements in last, and commits. They share a round trip if possible, so that this process cannot
+// freeze while it holds their locks. After an error, the outcome is unknown.
+func (t *transaction) commit(ctx context.Context, last []string) error {
+	scripts := append(last, "COMMIT"+t.epilogue)
+	if !t.d.sendSeparately {
+		scripts = []string{strings.Join(scripts, ";")}
+	}
+	for _, script := range scripts {
+		if _, err := t.conn.ExecContext(ctx, script); err != nil {
+			return err
+		}
+	}
+	t.ended = true
+	return nil
 }
 
 // close rolls the transaction back unless it was committed, and returns the connection to the pool. It may be called
@@ -70,7 +96,7 @@ func (t *transaction) close() {
 		t.ended = true
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		if _, err := t.conn.ExecContext(ctx, "ROLLBACK"); err != nil {
+		if _, err := t.conn.ExecContext(ctx, "ROLLBACK"+t.epilogue); err != nil {
 			// Discard the connection, so that its next user does not find it inside a transaction.
 			_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
 )
 
 // This file turns a change into SQL. A change lists the rows to insert, update and
@@ -152,9 +153,10 @@ const (
 func (w *changeWriter) writeGlobals(begun, updated []*record) {
 	global := func(s *statement, r *record) {
 		g := &r.Global
-		s.add("(").string(r.XID).add(",").number(g.ID).add(",").number(int64(g.Status)).
+		status, timeoutMillis := shared.SeataFields(g)
+		s.add("(").string(r.XID).add(",").number(g.ID).add(",").number(int64(status)).
 			add(",").string(g.ApplicationID).add(",").string(g.Group).add(",").string(w.widths.fitName(g.Name)).
-			add(",").number(int64(g.TimeoutMillis)).add(",").number(g.BeganAt).
+			add(",").number(int64(timeoutMillis)).add(",").number(g.BeganAt).
 			add(",NULLIF(").string(string(w.widths.fitLabels(g.Labels))).add(",'')").
 			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
@@ -184,6 +186,10 @@ func (w *changeWriter) updateStatuses(updated []*record) (others []*record) {
 	return others
 }
 
+// decidedOfDisguised is the column qiao_global.decided of a transaction that is shared.Disguised. Earlier releases take
+// such a transaction for damaged, and so leave it and its locks alone.
+const decidedOfDisguised = -1
+
 // writeCompanions upserts the transactions' rows in qiao_global, which hold the data
 // for which global_table has no columns. It also updates the fingerprint in each
 // record (the column seen), a hash by which a later read detects changes that other
@@ -193,10 +199,14 @@ func (w *changeWriter) writeCompanions(all []*record) {
 		w.d.upsert("transaction_id", []string{"revision", "due_at", "attempts", "evidence", "seen", "decided", "outcome", "freed"}),
 		func(s *statement, r *record) {
 			r.fingerprint = r.stockFingerprint()
+			decided := int64(r.decided)
+			if shared.Disguised(&r.Global) {
+				decided = decidedOfDisguised
+			}
 			s.add("(").number(r.Global.ID).add(",").string(r.XID).add(",").number(int64(r.Revision)).
 				add(",").number(r.Global.DueAt).add(",").number(int64(r.Global.Attempts)).
 				add(",").string(w.escapeEvidence(r.Global.Evidence)).add(",").number(r.fingerprint).
-				add(",").number(int64(r.decided)).add(",").number(int64(r.outcome)).add(",").boolean(r.allUnlocked).add(")")
+				add(",").number(decided).add(",").number(int64(r.outcome)).add(",").boolean(r.allUnlocked).add(")")
 		})
 }
 

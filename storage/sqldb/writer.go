@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
 )
@@ -34,6 +36,8 @@ const (
 // request is a submitted Batch that waits for the writer.
 type request struct {
 	batch *storage.Batch
+	// term is the record of the term in which the Batch may be written. It is zero if the Batch is not fenced.
+	term election.Record
 	// done is called with the outcome, on the writer's goroutine.
 	done func(error)
 	// since is when the Batch was submitted.
@@ -75,16 +79,26 @@ func (w *writer) write(requests []request) {
 
 // writeAll writes one group, and calls the callbacks of its requests. If the database refuses the group, times out on a
 // lock or is full, a single Batch may be at fault. Each Batch is then tried separately.
-func (w *writer) writeAll(requests []request) { w.writeGroup(requests, false /* othersWaiting */) }
+// Requests of different terms form separate groups.
+func (w *writer) writeAll(requests []request) {
+	for len(requests) > 0 {
+		n := slices.IndexFunc(requests, func(r request) bool { return r.term != requests[0].term })
+		if n < 0 {
+			n = len(requests)
+		}
+		w.writeGroup(requests[:n], n < len(requests) /* othersWaiting */)
+		requests = requests[n:]
+	}
+}
 
-// writeGroup implements writeAll. othersWaiting is true if requests outside the queue may be waiting for this group, as
+// writeGroup implements writeAll for one term. othersWaiting is true if requests outside the queue may be waiting for this group, as
 // they are after a group was split.
 func (w *writer) writeGroup(requests []request, othersWaiting bool) {
 	batches := make([]*storage.Batch, len(requests))
 	for i, r := range requests {
 		batches[i] = r.batch
 	}
-	results, err := w.commit(batches, othersWaiting)
+	results, err := w.commit(batches, requests[0].term, othersWaiting)
 	oneMayBeAtFault := errors.Is(err, errRefused) || errors.Is(err, errLockTimeout) || errors.Is(err, storage.ErrFull)
 	if oneMayBeAtFault && len(requests) > 1 {
 		for i := range requests {
@@ -109,11 +123,12 @@ var errRefused error = storage.Lasting("the database refused it")
 
 // commit decides the Batches and makes the result durable, retrying after conflicts and lost connections. It returns
 // either one result for each Batch, or an error that applies to all of them.
-func (w *writer) commit(batches []*storage.Batch, othersWaiting bool) ([]error, error) {
+func (w *writer) commit(batches []*storage.Batch, term election.Record, othersWaiting bool) ([]error, error) {
 	s := w.s
 	started := time.Now()
 	for attempt := 1; ; attempt++ {
 		g := newGroup(batches)
+		g.term = term
 		g.uncached = attempt > 1 // a retry reads everything from the tables
 		wrote, err := w.try(g)
 		if err == nil {
@@ -121,6 +136,9 @@ func (w *writer) commit(batches []*storage.Batch, othersWaiting bool) ([]error, 
 			return g.results, nil
 		}
 		s.cache.invalidate(g)
+		if g.isFenced() && !errors.Is(err, storage.ErrUnknown) && s.dialect.classify(err) == txConflict && s.isDeposed(term) {
+			return nil, shared.ErrDeposed
+		}
 		retry, err := s.classifyFailure(err, attempt)
 		if !retry || time.Since(started) > s.timeout {
 			return nil, err
@@ -175,7 +193,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	s.attempts.Add(1)
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
-	if err := w.prepareMark(ctx); err != nil {
+	if err := w.prepareMark(ctx, g.isFenced()); err != nil {
 		return false, err
 	}
 	tx, err := s.newTransaction(ctx)
@@ -183,6 +201,9 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 		return false, err
 	}
 	defer tx.close()
+	if !g.uncached { // A retry gets the session's long limit, in case this group is only slow to decide.
+		tx.endIfFrozen(s.timeout)
+	}
 
 	// Read and decide.
 	if err := g.read(ctx, tx, s); err != nil {
@@ -217,7 +238,11 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := c.write(cw); err != nil {
 		return false, err
 	}
-	if err := w.commitTx(ctx, tx); err != nil {
+	var fence []string
+	if g.isFenced() {
+		fence = w.fence(g.term)
+	}
+	if err := w.commitTx(ctx, tx, fence); err != nil {
 		return false, err
 	}
 
@@ -228,10 +253,10 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	return true, nil
 }
 
-// commitTx commits tx. If the COMMIT fails, commitTx reads the writer's mark to find out whether the commit took
+// commitTx commits tx after the statements of the fence. If that fails, commitTx reads the writer's mark to find out whether the commit took
 // effect anyway. If that cannot be determined, the error wraps storage.ErrUnknown.
-func (w *writer) commitTx(ctx context.Context, tx *transaction) error {
-	commitErr := tx.commit(ctx)
+func (w *writer) commitTx(ctx context.Context, tx *transaction, fence []string) error {
+	commitErr := tx.commit(ctx, fence)
 	if commitErr == nil {
 		w.s.unconfirmedMark.Store(0)
 		return nil

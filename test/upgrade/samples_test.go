@@ -19,6 +19,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -26,6 +27,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/move"
 	"github.com/qiao-tx/qiao/storage/redis"
 	"github.com/qiao-tx/qiao/storage/replica"
+	"github.com/qiao-tx/qiao/storage/shared"
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
@@ -115,10 +117,12 @@ func writeDumps(t *testing.T, format string) {
 	t.Helper()
 	fill := func(from, to storage.Store) {
 		_, err := move.Copy(t.Context(), from.(storage.Movable), to.(storage.Movable), move.Options{Source: "a sample"})
-		require.NoError(t, errors.Join(err, from.Close(), to.Close()))
+		require.NoError(t, err)
+		beginTracked(t, to.(shared.Electoral))
+		require.NoError(t, errors.Join(from.Close(), to.Close()))
 	}
 	dsn := testenv.MariaDB(t)
-	tables, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098"})
+	tables, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098", Elects: true})
 	require.NoError(t, err)
 	fill(openMariaDB(t, "testdata/format1"), tables)
 	cfg, err := mysql.ParseDSN(dsn)
@@ -131,13 +135,31 @@ func writeDumps(t *testing.T, format string) {
 
 	dir := t.TempDir()
 	server := testenv.Redis(t, "--dir", dir, "--appendonly", "no")
-	keys, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099"})
+	keys, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099", Elects: true})
 	require.NoError(t, err)
 	fill(openRedis(t, "testdata/format1"), keys)
 	server.Do(t, "SAVE")
 	dump, err = os.ReadFile(filepath.Join(dir, "dump.rdb"))
 	require.NoError(t, err)
 	writeCompressed(t, filepath.Join(format, "redis.rdb.zst"), dump)
+}
+
+// beginTracked elects the store's node, and lets it begin a transaction.
+func beginTracked(t *testing.T, store shared.Electoral) {
+	t.Helper()
+	view, err := store.Elect(t.Context(), election.Request{})
+	require.NoError(t, err)
+	held := election.Record{Term: election.Term{Epoch: 1, Token: 7}, Worker: store.WorkerID(), Beat: 1, Server: view.Server, Outside: view.Outside}
+	_, err = store.Elect(t.Context(), election.Request{Swap: true, Old: view, New: held})
+	require.NoError(t, err)
+	id, err := store.LastID(t.Context())
+	require.NoError(t, err)
+	begin := &storage.Batch{
+		XID:    xid.New("127.0.0.1:18097", id+1),
+		Global: &storage.Global{ID: id + 1, Status: protocol.StatusBegin, Name: "tracked", BeganAt: 1, TimeoutMillis: 60_000, DueAt: 60_001, Tracked: true},
+		Add:    []storage.Branch{{ID: id + 2, ResourceID: "jdbc:mysql://127.0.0.1:3306/release", LockKey: "t_tracked:1", Locked: true, RegisteredAt: 1}},
+	}
+	require.NoError(t, shared.Apply(t.Context(), begin, func(b *storage.Batch, done func(error)) error { return store.SubmitFenced(b, held, done) }))
 }
 
 func writeCompressed(t *testing.T, file string, content []byte) {

@@ -22,11 +22,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/qiao-tx/qiao/internal/election"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/redis"
 	"github.com/qiao-tx/qiao/storage/replica"
+	"github.com/qiao-tx/qiao/storage/shared"
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
@@ -106,6 +108,10 @@ func formats(t *testing.T) []string {
 func check(t *testing.T, store storage.Store, format, name string) {
 	t.Helper()
 	defer func() { require.NoError(t, store.Close()) }()
+	if electoral, isShared := store.(shared.Electoral); isShared {
+		_, err := electoral.Elect(t.Context(), election.Request{})
+		require.NoError(t, err, "the record of the election must be readable")
+	}
 	checkTransactions(t, store, filepath.Join(format, name+".json"))
 	checkStates(t, store, filepath.Join(format, name+".states.zst"))
 }
@@ -316,7 +322,7 @@ func openMariaDB(t *testing.T, format string) storage.Store {
 	require.True(t, found)
 	_, err = db.ExecContext(t.Context(), settings+tables)
 	require.NoError(t, err)
-	store, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098"})
+	store, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098", Elects: true})
 	require.NoError(t, err)
 	return store
 }
@@ -326,7 +332,7 @@ func openRedis(t *testing.T, format string) storage.Store {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "dump.rdb"), unpack(t, filepath.Join(format, "redis.rdb.zst")), 0o644))
 	server := testenv.Redis(t, "--dir", dir, "--appendonly", "no")
-	store, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099"})
+	store, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099", Elects: true})
 	require.NoError(t, err)
 	return store
 }

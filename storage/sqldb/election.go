@@ -1,0 +1,148 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/election"
+	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
+)
+
+// This file keeps the election of an active node in the database: see "An elected node" in DESIGN.md.
+
+var _ shared.Electoral = (*Store)(nil)
+
+const (
+	// electionKind is the kind of the note that holds the record. Its value is the record's text, a colon and one digit.
+	electionKind  = "election"
+	whereElection = " WHERE kind='" + electionKind + "' AND note_key=''"
+	// sumOfUnfencedMarks changes with each group that any release writes outside of a term. See prepareMark.
+	sumOfUnfencedMarks = "(SELECT COALESCE(SUM(m.last_id),0) FROM qiao_ids m WHERE m.worker BETWEEN -1024 AND -1)"
+	// fencedMarks is added to the key of a commit mark while the node writes in a term.
+	fencedMarks = -1024
+)
+
+// Elect implements shared.Electoral.
+func (s *Store) Elect(ctx context.Context, r election.Request) (election.View, error) {
+	if s.closed.Load() {
+		return election.View{}, storage.ErrClosed
+	}
+	if r.Swap {
+		if _, err := s.swapRecord(r).exec(ctx, retryingQuerier{s}); err != nil {
+			return election.View{}, s.wrapFailure("write the election's record", err)
+		}
+	}
+	view, err := s.readElection(ctx)
+	if err != nil {
+		return election.View{}, s.wrapFailure("read the election's record", err)
+	}
+	return view, nil
+}
+
+// swapRecord builds the statement for a compare-and-swap. It is idempotent.
+func (s *Store) swapRecord(r election.Request) *statement {
+	value := r.New.Text() + ":0"
+	if r.Old.Record == (election.Record{}) {
+		// The server need not be compared, because a record that names another server admits nothing.
+		return s.swapStatement("", storage.Note{Kind: electionKind, Value: value})
+	}
+	st := s.dialect.statement("UPDATE qiao_note SET value=").string(value).add(whereElection + " AND value LIKE ").string(r.Old.Record.Text() + ":_")
+	return st.add(" AND " + s.serverID + "=").number(int64(r.Old.Server))
+}
+
+// countOutsiders is an expression for the number of live nodes that take no part in the election. The condition on worker
+// lets PostgreSQL use an index. It rates a sequential scan as so expensive that it would compile the query each time.
+func (d *dialect) countOutsiders() string {
+	return "(SELECT COUNT(*) FROM qiao_node WHERE worker>=0 AND token NOT LIKE '%" + shared.ElectsSuffix + "' AND expires_at>=" + d.nowMillis + ")"
+}
+
+// readElection reads the whole view with one statement, which has a row for each of Java's kinds of work.
+func (s *Store) readElection(ctx context.Context) (view election.View, err error) {
+	d := s.dialect
+	st := d.statement("SELECT lock_value, " + d.nowMillis + ", COALESCE((SELECT value FROM qiao_note" + whereElection + "),''), ")
+	st.add(s.serverID + ", " + sumOfUnfencedMarks + ", " + d.countOutsiders() + " FROM distributed_lock WHERE lock_key IN ")
+	var value string
+	var clock, marks, outsiders int64
+	err = query(ctx, retryingQuerier{s}, inList(st, workKinds), func(rows *sql.Rows) error {
+		var holder string
+		if err := rows.Scan(&holder, &clock, &value, &view.Server, &marks, &outsiders); err != nil {
+			return err
+		}
+		s.node.java.recordTrace(parseTrace(holder, clock), clock)
+		return nil
+	})
+	if err != nil {
+		return view, err
+	}
+	if clock == 0 {
+		return view, errors.New("the rows of distributed_lock are missing") // javaTracker.detect restores them.
+	}
+	view.Shared = outsiders > 0 || s.node.java.present()
+	view.Outside = uint64(marks + s.node.java.latestTrace())
+	text, _, _ := strings.Cut(value, ":")
+	view.Record, err = election.ParseRecord(text)
+	if err != nil {
+		return view, fmt.Errorf("%w; run DELETE FROM qiao_note%s", err, whereElection)
+	}
+	return view, nil
+}
+
+// SubmitFenced implements shared.Electoral.
+func (s *Store) SubmitFenced(b *storage.Batch, held election.Record, done func(error)) error {
+	held.Beat = 0 // Batches can share a group across heartbeats.
+	return s.submit(request{batch: b, term: held, done: done, since: time.Now()})
+}
+
+// TakeAllWork implements shared.Electoral.
+func (s *Store) TakeAllWork(all bool) { s.node.TakeAllWork(all) }
+
+// fence returns the statements that must directly precede the COMMIT of a group in the term of held.
+//
+// The first locks the record, so that a takeover waits for the commit. It also changes the last digit, because nodes of
+// a Galera cluster conflict only over changed rows. The second fails with a duplicate key unless the store admits the
+// term, and so stops the script in every sql_mode.
+func (w *writer) fence(held election.Record) []string {
+	s := w.s
+	whereHeld := whereElection + " AND value LIKE '" + held.Fence() + "%'"
+	// If Java has left a new trace, the sum cannot match. The group has looked for traces when it read.
+	marks := int64(held.Outside) - s.node.java.latestTrace()
+	return []string{
+		"UPDATE qiao_note SET value=CONCAT(LEFT(value,LENGTH(value)-1),CASE WHEN value LIKE '%0' THEN '1' ELSE '0' END)" + whereHeld,
+		fmt.Sprintf("INSERT INTO qiao_ids (worker,last_id) SELECT %d,0 FROM (SELECT 1 AS one) one WHERE NOT EXISTS (SELECT 1 FROM qiao_note%s) OR %s<>%d OR %s<>%d OR %s>0",
+			w.markKey, whereHeld, s.serverID, held.Server, sumOfUnfencedMarks, marks, s.dialect.countOutsiders()),
+	}
+}
+
+// isDeposed reports whether the store is known to refuse the writes of a term. It tells the fence's error from other
+// duplicate keys.
+func (s *Store) isDeposed(held election.Record) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
+	defer cancel()
+	view, err := s.readElection(ctx)
+	return err == nil && (!view.Admits(held.Term) || view.Server != held.Server)
+}
+
+// probeServerID sets s.serverID. It is constant if a failover loses no commits, or if the database does not reveal it.
+// In a cluster with several primaries, connections reach different servers all the time.
+func (s *Store) probeServerID(ctx context.Context, galera bool) error {
+	s.serverID = "0"
+	var group bool
+	if s.dialect.groupQuery != "" {
+		if err := s.readSetting(ctx, s.dialect.groupQuery, &group); err != nil {
+			return err
+		}
+	}
+	id := int64(-1)
+	if err := s.readSetting(ctx, "SELECT "+s.dialect.serverID, &id); err != nil {
+		return err
+	}
+	if id >= 0 && !galera && !group {
+		s.serverID = s.dialect.serverID
+	}
+	return nil
+}
