@@ -3,7 +3,10 @@ package client_test
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -63,4 +66,42 @@ func TestRequestsOfAFrozenNodeGoToAnother(t *testing.T) {
 	awaitInUse(t, c, home)
 	assert.Empty(t, requests[*protocol.BranchRegister](home), "it was asked although it stood still")
 	assert.Empty(t, requests[*protocol.RegisterTM](home), "the connection to a node that may only be busy was cut")
+}
+
+// Behind one address, every other connection reaches a frozen node. A service that has begun no transaction moves too.
+func TestAClientBehindABalancerLeavesAFrozenNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var frozen atomic.Bool
+		var connections atomic.Int64
+		balancer := reserveTC(t)
+		balancer.wrap = func(nc net.Conn) net.Conn {
+			if connections.Add(1) == 3 {
+				return nc
+			}
+			return mutedConn{nc, &frozen}
+		}
+		balancer.start()
+		c := open(t, client.Config{}, balancer)
+		awaitInUse(t, c, balancer)
+
+		frozen.Store(true)
+		began := time.Now()
+		_, err := c.RM().RegisterBranch(t.Context(), rm.Registration{XID: xid.New(balancer.address, 7), Type: protocol.TypeTCC, RequestKey: "once"})
+		require.NoError(t, err)
+		assert.Less(t, time.Since(began), 4*time.Second)
+		assert.EqualValues(t, 3, connections.Load())
+	})
+}
+
+// mutedConn discards what is written to it while muted is set.
+type mutedConn struct {
+	net.Conn
+	muted *atomic.Bool
+}
+
+func (c mutedConn) Write(p []byte) (int, error) {
+	if c.muted.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
 }

@@ -167,8 +167,10 @@ func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addre
 
 // keepConnected connects to a node, and reconnects with backoff for as long as pool.shouldConnect returns true.
 func (c *Client) keepConnected(ctx context.Context, address string) {
+	d := &dialer{c: c, address: address}
+	defer d.close()
 	for failures := 0; c.pool.shouldConnect(address); failures++ {
-		established, err := c.runConnection(ctx, address)
+		established, err := c.runConnection(ctx, d)
 		if ctx.Err() != nil {
 			return
 		}
@@ -184,6 +186,9 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 		} else if c.pool.recordError(address, err) {
 			c.log.Warn("coordinator not reached; trying again", "address", address, "error", err)
 		}
+		if d.recentlySilent() {
+			failures = 0 // The next connection may reach another node.
+		}
 		if c.cfg.safeguards.Has(FailFast) && !isRefusal(err) {
 			// Under FailFast, requests fail instead of waiting for a node, so no waiter would shorten the backoff.
 			failures = min(failures, maxUrgentAttempt)
@@ -196,8 +201,9 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 
 // runConnection runs one connection to a node. It connects, registers the application, and keeps the link in the pool
 // until the connection breaks or ctx ends. established is true if the link was added to the pool.
-func (c *Client) runConnection(ctx context.Context, address string) (established bool, err error) {
-	nc, err := c.dial(ctx, address)
+func (c *Client) runConnection(ctx context.Context, d *dialer) (established bool, err error) {
+	address := d.address
+	nc, err := d.next(ctx)
 	if err != nil {
 		return false, dialError{err}
 	}
@@ -224,13 +230,7 @@ func (c *Client) runConnection(ctx context.Context, address string) (established
 	}
 
 	c.log.Info("connected to the coordinator", "address", address, "qiao", l.isQiao())
-	select {
-	case <-conn.Done():
-		err = conn.Err()
-	case <-ctx.Done():
-		flush(conn) // Send the remaining responses to phase-two requests.
-		err = ErrClosed
-	}
+	err = d.watch(ctx, l)
 	c.pool.remove(l, fmt.Errorf("%s: %w", address, err))
 	return true, err
 }
@@ -245,11 +245,11 @@ func (c *Client) dial(ctx context.Context, address string) (net.Conn, error) {
 	if c.cfg.dial != nil {
 		return c.cfg.dial(ctx, address)
 	}
-	dialer := net.Dialer{Timeout: c.cfg.ConnectTimeout}
+	tcp := net.Dialer{Timeout: c.cfg.ConnectTimeout}
 	if c.cfg.TLS == nil {
-		return dialer.DialContext(ctx, "tcp", address)
+		return tcp.DialContext(ctx, "tcp", address)
 	}
-	return certs.Dial(ctx, &dialer, c.cfg.TLS, "tcp", address)
+	return certs.Dial(ctx, &tcp, c.cfg.TLS, "tcp", address)
 }
 
 // flush waits up to a second for conn to write its buffered messages.
