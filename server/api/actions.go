@@ -29,8 +29,8 @@ func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	var err error
 	// A follower fetches the details from the leader, as it does for any other
 	// request to show a transaction.
-	if s.isFollower() {
-		leader := s.peerClient.forNode(s.cfg.Cluster.Leader())
+	if s.isFollower() || s.isStandby() {
+		leader := s.peerClient.forNode(s.leader())
 		leader.HTTP.Timeout = max(leader.HTTP.Timeout, leaderTimeout) // the leader may query the services
 		answer, err = leader.Transaction(ctx, q.xid)
 	} else {

@@ -69,7 +69,7 @@ func (c *peerClient) forNode(node string) *operator.Client {
 // forwardToLeader forwards a GET request to the cluster's leader, and copies the response to w.
 func (s *Server) forwardToLeader(w http.ResponseWriter, httpReq *http.Request) {
 	const remedy = "ask again; if it lasts, start nodes until more than half of all are connected"
-	leader := s.cfg.Cluster.Leader()
+	leader := s.leader()
 	switch {
 	case httpReq.Header.Get(headerAskedBy) != "":
 		// Another node has already forwarded this request. It is not forwarded a

@@ -186,18 +186,18 @@ func (s *Server) nodes() []operator.Node {
 	if s.cfg.Nodes == nil {
 		return []operator.Node{self}
 	}
-	leader := ""
-	if s.cfg.Cluster != nil {
-		leader = s.cfg.Cluster.Leader()
-	}
+	leader := s.leader()
 	nodes := []operator.Node{}
 	for _, n := range s.cfg.Nodes() {
-		role := "member"
-		if s.cfg.Cluster != nil {
-			role = "follower"
+		role, leadingRole := "member", "active"
+		switch {
+		case s.cfg.Cluster != nil:
+			role, leadingRole = "follower", "leader"
+		case leader != "":
+			role = "standby"
 		}
-		if n.Address == leader {
-			role = "leader"
+		if leader != "" && n.Address == leader {
+			role = leadingRole
 		}
 		nodes = append(nodes, operator.Node{Address: n.Address, Role: role, Self: n.Address == s.cfg.Address})
 	}

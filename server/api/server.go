@@ -46,6 +46,8 @@ type Config struct {
 	Cluster Cluster
 	// Nodes lists the servers that share the store. It is nil for a standalone server.
 	Nodes func() []storage.Node
+	// Active returns the address of the node that a shared store's nodes have elected, or "". It may be nil.
+	Active func() string
 	// Dial connects to another node. If it is nil, plain TCP without TLS is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// Accounts authenticates users. If it is nil, there are no accounts and none can be created.
@@ -138,7 +140,7 @@ func (s *Server) serve(w http.ResponseWriter, httpReq *http.Request, r *route) {
 	}
 	q.user = who
 
-	if r.leaderOnly && s.isFollower() {
+	if r.leaderOnly && (s.isFollower() || s.isStandby() && !q.fromPeer) {
 		s.forwardToLeader(w, httpReq)
 		return
 	}
@@ -167,6 +169,23 @@ func (s *Server) serve(w http.ResponseWriter, httpReq *http.Request, r *route) {
 // isFollower reports whether this server is a cluster node other than the leader. It is also true while the cluster has no
 // leader.
 func (s *Server) isFollower() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
+
+// isStandby reports whether another node of a shared store has been elected. Only that node knows what is under way.
+func (s *Server) isStandby() bool {
+	leader := s.leader()
+	return s.cfg.Cluster == nil && leader != "" && leader != s.cfg.Address
+}
+
+// leader returns the address of the cluster's leader or of the elected node, or "" if none is known.
+func (s *Server) leader() string {
+	switch {
+	case s.cfg.Cluster != nil:
+		return s.cfg.Cluster.Leader()
+	case s.cfg.Active != nil:
+		return s.cfg.Active()
+	}
+	return ""
+}
 
 // serveUnknownRoute handles requests for paths and methods that do not exist.
 func (s *Server) serveUnknownRoute(w http.ResponseWriter, httpReq *http.Request) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,8 +32,8 @@ import (
 //   - A parked transaction is one that waits for an operator.
 //
 // A Coordinator is the only user of its store (Config.Sole), or the leader of a Raft
-// cluster (Config.Leads), or else one of several nodes on a shared database or
-// Redis.
+// cluster or the elected node of a shared store (Config.Leads), or else one of several
+// nodes that all decide on a shared database or Redis.
 
 // Dispatcher delivers phase-two requests to resource managers.
 type Dispatcher interface {
@@ -64,6 +65,11 @@ type Config struct {
 	// decides transactions or sends phase-two requests. Failures that are worth retrying, here or at another node, then
 	// carry ext.Failure.Again.
 	Leads bool
+	// Elects is true if the store is shared, and its nodes elect an active node whenever they can. Leads says whether this
+	// Coordinator serves such a term. In either case, failures carry ext.Failure.Again.
+	Elects bool
+	// Inherited is the result of Bequest at the Coordinator that has served directly before this one, or nil.
+	Inherited []byte
 	// Arbiter, on a shared store, forwards a request to the arbiter, the node that keeps the row reservations of all
 	// nodes. If this node is the arbiter, it does nothing and returns false. It must not block.
 	Arbiter func(from Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) bool
@@ -182,6 +188,8 @@ type Coordinator struct {
 	readLocks  readLocks  // which locks were taken by queries rather than writes
 	initiators initiators // the keep-alive leases of the transactions' initiators
 	failing    failingTransactions
+	// turnsAtClose holds the reservations of queries that were granted when Close ended them.
+	turnsAtClose []savedTurn
 	// inquiries is a semaphore that limits concurrent inquiries about sagas. See checkSagaWaiting.
 	inquiries chan struct{}
 
@@ -230,13 +238,20 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.due.init()
 	c.dirty.init(c.cfg.Clock())
 	c.splits.init(c.cfg.Clock())
-	c.reads.Memory = readset.New(c.ids.counter.Load(), cfg.ReadMemory)
+	horizon := c.ids.counter.Load()
+	if c.sharesStore() {
+		horizon = math.MaxInt64 // This node knows the reads of no transaction.
+	}
+	c.reads.Memory = readset.New(horizon, cfg.ReadMemory)
 	c.repeatable = repeatableReads{clock: c.cfg.Clock, aliases: c.aliases, validator: readset.NewValidator(cfg.ReadMemory)}
 	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)
 	c.failing.xids = make(map[string]failingTransaction)
 	c.inquiries = make(chan struct{}, maxInquiries)
+	if cfg.Inherited != nil {
+		c.inherit(cfg.Inherited)
+	}
 	return c, nil
 }
 
@@ -299,6 +314,9 @@ func (c *Coordinator) Close() {
 	}
 	for i := range c.lanes {
 		c.lanes[i].abandonAll()
+	}
+	if firstClose {
+		c.turnsAtClose = c.locks.grantedTurns()
 	}
 	c.locks.close()
 }

@@ -52,6 +52,9 @@ func (from *Caller) restrictedTo() string {
 	return ""
 }
 
+// isRouted reports whether requests arrive through a lead.Router, which retries them if this Coordinator is replaced.
+func (c *Coordinator) isRouted() bool { return c.cfg.Leads || c.cfg.Elects }
+
 // failureHead returns the head map for a response to a request that failed with err, or nil if none is needed. The head map
 // distinguishes a request that had no effect from a request that may have been written. Qiao's clients (qiao is
 // Caller.Qiao) and nodes that forward to a leader use it to decide whether to retry.
@@ -59,7 +62,7 @@ func (c *Coordinator) failureHead(qiao bool, err error) map[string]string {
 	if err == nil {
 		return nil
 	}
-	if !qiao && !c.cfg.Leads {
+	if !qiao && !c.isRouted() {
 		return nil
 	}
 	writeState := protocol.MaybeWritten
@@ -81,7 +84,7 @@ func (c *Coordinator) failureHead(qiao bool, err error) map[string]string {
 	if qiao {
 		failure.Store = writeState
 	}
-	if c.cfg.Leads {
+	if c.isRouted() {
 		failure.Again = writeState
 	}
 	return failure.Head()
@@ -159,7 +162,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.Begin, reply Replier) {
 	if c.draining.Load() {
 		head := c.failureHead(from.Qiao, errStopped)
-		if from.Qiao && !c.cfg.Leads {
+		if from.Qiao && !c.isRouted() {
 			// A leader does not set Leaving, because the client may be connected to a follower that keeps running.
 			head = ext.Failure{Store: protocol.Unwritten, Leaving: true}.Head()
 		}
@@ -186,6 +189,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 		event: txn.Begin{
 			XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, businessKey),
+			Tracked: c.cfg.Leads && c.cfg.Elects,
 		},
 	}
 	b.repeatable = extension.Repeatable && c.tracksReads()
@@ -297,6 +301,8 @@ type registration struct {
 	m     *protocol.BranchRegister
 	event txn.Register
 	qiao  bool
+	// tracked is the result of isTracked for the branch's transaction. It is set when the registration is decided.
+	tracked bool
 }
 
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, extension ext.Register, reply Replier) {
@@ -371,7 +377,7 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 		// The Go SDK learns whether it must check its writes for lost updates. Any
 		// other client gets its request key back, as proof that the key was stored.
 		if r.qiao {
-			head = ext.Registered{HasReads: r.c.mayHaveRead(r.m)}.Head()
+			head = ext.Registered{HasReads: r.tracked && r.c.mayHaveRead(r.m)}.Head()
 		} else {
 			head = ext.Register{RequestKey: r.event.Key()}.Head()
 		}

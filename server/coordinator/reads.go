@@ -107,6 +107,21 @@ func (c *Coordinator) tracksReads() bool {
 	return !c.sharesStore() && (!replicated || cluster.TracksReads())
 }
 
+// isTracked reports whether some coordinator may remember the reads of an open transaction. On a shared store, that is
+// the case only if an elected node has begun it. The queries of other transactions lock their rows until the end.
+func (c *Coordinator) isTracked(s *storage.State) bool {
+	return s.Global.Tracked || !c.sharesStore() && !c.cfg.Elects
+}
+
+// isUntracked reports whether the transaction x is open, and isTracked is false for it.
+func (c *Coordinator) isUntracked(ctx context.Context, x string) (bool, error) {
+	if c.isTracked(&storage.State{}) { // All transactions are, so save the load.
+		return false, nil
+	}
+	s, err := c.currentState(ctx, x)
+	return err == nil && txn.Status(&s) == protocol.StatusBegin && !c.isTracked(&s), err
+}
+
 // callerOf returns the readset.Caller for a request, and reports whether its transaction is still undecided. Reading
 // the store also serves as a leadership check: it fails on a deposed leader, which must not reply from its stale memory
 // of reads.
@@ -147,6 +162,12 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	if m.XID == "" {
 		// A request without an XID only tests whether this node serves CheckRead.
 		return lockable(true), ext.OpCheckRead.Confirm(nil)
+	}
+	switch untracked, err := c.isUntracked(ctx, m.XID); {
+	case err != nil:
+		return c.failedQuery(err)
+	case untracked:
+		return lockable(true), nil
 	}
 	read, err := parseRead(m.ApplicationData)
 	if err != nil {
@@ -248,16 +269,21 @@ func (c *Coordinator) noteRead(
 		c.reads.Unlock()
 		checked.Remembered = true
 	}
-	if _, open, err := c.callerOf(ctx, m); err == nil && !open {
+	// After an error, this node may already have passed its reads on to a successor.
+	_, open, err = c.callerOf(ctx, m)
+	if err == nil && !open {
 		// The transaction was decided in the meantime, so its cleanup may have missed this read.
 		c.forgetReads(m.XID)
 	}
-	return checked, nil
+	return checked, err
 }
 
 // checkWrites handles an ext.CheckWrites.
 func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQuery) (protocol.Message, ext.Head) {
-	if c.sharesStore() {
+	switch untracked, err := c.isUntracked(ctx, m.XID); {
+	case err != nil:
+		return c.failedQuery(err)
+	case untracked:
 		return lockable(true), nil
 	}
 	writes, err := parseWrites(m.ApplicationData)
@@ -322,7 +348,7 @@ func (c *Coordinator) revertWrites(xid string, branchID int64) {
 // mayHaveRead reports whether the transaction may have read one of the branch's tables. The result is sent as
 // ext.Registered.HasReads, and makes the client send a CheckWrites.
 func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
-	if c.sharesStore() || m.Type != protocol.TypeAT {
+	if m.Type != protocol.TypeAT {
 		return false
 	}
 	if _, invalid := c.repeatable.status(m.XID); invalid.Reason != "" {

@@ -36,6 +36,15 @@ func (r *repeatableReads) begin(xid, retryOf string) {
 	r.validator.Begin(sequenceOf(xid), sequenceOf(retryOf))
 }
 
+// restore takes over the transactions of a predecessor.
+func (r *repeatableReads) restore(readers []readset.ReaderSnapshot) {
+	if len(readers) > 0 {
+		r.used.Store(true)
+		r.commits.noteAll(r.clock)
+		r.validator.Restore(readers)
+	}
+}
+
 func (r *repeatableReads) end(xid string) {
 	if !r.used.Load() {
 		return

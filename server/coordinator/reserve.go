@@ -75,6 +75,10 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 }
 
 func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, extension ext.Reserve, reply Replier) {
+	c.newReservation(from, m, extension, reply).start(true /* alwaysTrack */)
+}
+
+func (c *Coordinator) newReservation(from Caller, m *protocol.GlobalLockQuery, extension ext.Reserve, reply Replier) *reservation {
 	r := &reservation{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, reply), m: m, extension: extension}
 	r.Kind = lockqueue.Reservation
 	r.Holder = extension.Holder // the client's name for its local transaction
@@ -93,7 +97,7 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, exte
 		r.counters = extension.Counters
 	}
 	r.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
-	r.start(true /* alwaysTrack */)
+	return r
 }
 
 func (r *reservation) try() { r.c.runRead(r.check) }

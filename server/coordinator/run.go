@@ -312,6 +312,9 @@ func (l *lane) fold() error {
 	*f = folded{decidedAt: l.c.nowMillis(), next: r.state, effects: f.effects[:0]}
 	machine := l.c.cfg.Current.Load()
 	for _, current := range r.calls {
+		if registering, ok := current.handler.(*registration); ok {
+			registering.tracked = l.c.isTracked(f.next)
+		}
 		t, err := r.stepper.Step(machine, f.next, f.decidedAt, l.c.repeatable.validatedEvent(f.next, current))
 		if err != nil {
 			return err

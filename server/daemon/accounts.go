@@ -24,7 +24,7 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 	}
 	// In a Raft cluster, s.decider is the router that forwards requests to the
 	// leader. A follower's reads may lag.
-	if router, inCluster := s.decider.(*lead.Router); inCluster {
+	if router, routed := s.decider.(*lead.Router); routed && s.node != nil {
 		s.notes = clusterNotes{router, s.node}
 		cfg.Lags = true
 	} else if store, ok := s.store.(accounts.Store); ok {

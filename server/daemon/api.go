@@ -12,7 +12,7 @@ import (
 // apiConfig returns the configuration of the operators' HTTP API.
 func (s *coordinatorServer) apiConfig(address string) api.Config {
 	a := api.Config{
-		Address: address, Store: s.store, Coordinator: s.decider, Peers: s.peers, Nodes: s.nodes, Ready: s.ready,
+		Address: address, Store: s.store, Coordinator: s.decider, Peers: s.peers, Nodes: s.nodes, Active: s.activeNode, Ready: s.ready,
 		Build: build.Read(), Place: s.storePlace, Logger: s.logger, Dial: nodeDialer(s.certificates),
 		Backup: s.backups(), Warnings: s.warnings, Notices: s.notices, Hazards: s.hazards, History: s.history,
 		Accounts: s.accounts, Secure: s.cfg.TLS.On(), Settings: s.settings, DistrustLoopback: s.cfg.DistrustLoopback,

@@ -12,7 +12,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/qiao-tx/qiao/internal/certs"
-	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/lead"
@@ -87,41 +86,16 @@ func (e election) Leader() (string, <-chan struct{}) {
 // component that handles client requests, is a lead.Router. The router runs a
 // coordinator while this node leads, and otherwise forwards requests to the leader.
 //
-// base is the template for the configuration of each term's coordinator. address is this node's address in the member
-// list.
-func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config, address string) {
+// base is the template for the configuration of each term's coordinator.
+func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config) {
 	s.legacyLeader = &legacyLeader{store: store, logger: s.logger}
-	router := lead.New(lead.Config{
-		Address: address, Election: election{store, s.legacyLeader}, Logger: s.logger,
-		Coordinator: func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
-			if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
-				return nil, err
-			}
-			termConfig := base
-			termConfig.Store = t
-			// Fenced sends phase-two requests only while the term lasts, so that a
-			// deposed leader cannot act.
-			termConfig.Dispatcher = lead.Fenced(base.Dispatcher, t)
-			termConfig.Leads = true
-			c, err := coordinator.New(ctx, termConfig)
-			if err != nil {
-				return nil, err
-			}
-			if err := c.Start(ctx); err != nil {
-				c.Close()
-				return nil, err
-			}
-			return c, nil
-		},
-		Forward: func(node string, from coordinator.Caller, m message, head map[string]string, done func(message, map[string]string, error)) {
-			s.mesh.Forward(node, from, m, head, done)
-		},
-		Unsent: cluster.Unsent,
+	s.routeBy(election{store, s.legacyLeader}, func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
+		if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
+			return nil, err
+		}
+		return startCoordinator(ctx, forTerm(base, t))
 	})
-	s.decider = router
-	s.runRouter = router.Run
 	s.resign = store.Resign
-	s.forwardedHandler = router.Here()
 	s.nodes = func() []storage.Node {
 		var all []storage.Node
 		for _, m := range store.Members() {
@@ -175,12 +149,6 @@ func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 	gauge := func(name, help string, value func(replica.Role) float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "qiao_cluster_" + name, Help: help}, func() float64 { return value(role()) })
 	}
-	boolToFloat := func(b bool) float64 {
-		if b {
-			return 1
-		}
-		return 0
-	}
 	return []prometheus.Collector{
 		gauge("leads", "1 while this node leads the cluster.", func(r replica.Role) float64 { return boolToFloat(r.Leader == r.Name) }),
 		gauge("has_leader", "1 while this node knows who leads the cluster.", func(r replica.Role) float64 { return boolToFloat(r.Leader != "") }),
@@ -189,6 +157,13 @@ func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 		gauge("log_applied", "Last entry of the log that this node has applied.", func(r replica.Role) float64 { return float64(r.Applied) }),
 		gauge("leader_silent_seconds", "Time since this node last heard from its leader; 0 at the leader.", func(r replica.Role) float64 { return r.Silent.Seconds() }),
 	}
+}
+
+func boolToFloat(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 // resignTimeout is how long a stopping leader tries to transfer its leadership.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/config"
+	"github.com/qiao-tx/qiao/server/internal/elected"
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
@@ -34,7 +35,7 @@ type published struct{ name, help string }
 
 var helpLine = regexp.MustCompile(`(?m)^# HELP (qiao_\w+) (.*)$`)
 
-// allMetrics returns the metrics of a running server, and the metrics that only nodes of a cluster publish.
+// allMetrics returns the metrics of a running server, and the metrics that only nodes of a cluster or of an election publish.
 func allMetrics(t *testing.T) (all []published) {
 	cfg := config.Default()
 	cfg.Listen = "127.0.0.1:0"
@@ -58,6 +59,7 @@ func allMetrics(t *testing.T) (all []published) {
 	}
 	r := prometheus.NewRegistry()
 	r.MustRegister(clusterMetrics(func() replica.Role { return replica.Role{} })...)
+	r.MustRegister(electionMetrics("", func() elected.Status { return elected.Status{} })...)
 	families, err := r.Gather()
 	require.NoError(t, err)
 	for _, f := range families {

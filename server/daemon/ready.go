@@ -32,6 +32,9 @@ func (s *coordinatorServer) ready() error {
 	if err := s.health(); err != nil {
 		return err
 	}
+	if s.electsNow() && s.activeNode() == "" {
+		return errors.New("this node knows of no active node")
+	}
 	if s.node == nil {
 		return nil
 	}

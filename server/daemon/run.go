@@ -32,11 +32,13 @@ import (
 	"github.com/qiao-tx/qiao/server/gateway"
 	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/history"
+	"github.com/qiao-tx/qiao/server/internal/elected"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/replica"
+	"github.com/qiao-tx/qiao/storage/shared"
 )
 
 // undoDeletionDelay is the time from startup until clients are first asked to delete old undo logs. Seata uses the same
@@ -47,7 +49,7 @@ const undoDeletionDelay = 3 * time.Minute
 type message = protocol.Message
 
 // decider handles the requests of clients and the actions of operators. It is normally a coordinator.Coordinator. On a
-// node of a Raft cluster it is a lead.Router, which passes each request to the leader's coordinator.
+// node of a Raft cluster, or with store.elect, it is a lead.Router, which passes each request to the leader's coordinator.
 type decider interface {
 	gateway.Coordinator
 	Operate(ctx context.Context, x string, a operator.Action, from string) error
@@ -97,11 +99,13 @@ type coordinatorServer struct {
 	forwardedHandler cluster.Requests
 	// nodes lists the nodes of the cluster or shared store. It is nil for a single server.
 	nodes func() []storage.Node
-	// node is the replicated store. It and the next three fields are set only in a Raft cluster.
+	// runRouter runs the lead.Router until the context ends. It is nil if the decider is a coordinator.
+	runRouter func(context.Context)
+	// elector is nil without store.elect.
+	elector *elected.Elector
+	// node is the replicated store. It and the next two fields are set only in a Raft cluster.
 	node         *replica.Store
 	legacyLeader *legacyLeader
-	// runRouter runs the lead.Router until the context ends.
-	runRouter func(context.Context)
 	// resign transfers the leadership to another node.
 	resign func(context.Context) error
 	// unfinishedCopyErr is set while this node leads a store into which "qiao store
@@ -291,12 +295,15 @@ func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, ad
 		WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
 		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine, Recorder: s.openHistory(&opened), Hazards: s.hazards,
 		Aliases: s.peers.Aliases, RememberDatabase: s.peers.RememberDatabase, NoteTables: s.peers.NoteTables,
+		Arbiter: s.forwardToArbiter, MissesKeepAlives: s.missesKeepAlives,
 	}
-	if opened.Node != nil {
-		s.joinCluster(opened.Node, base, address)
-	} else {
-		base.Arbiter = s.forwardToArbiter
-		base.MissesKeepAlives = s.missesKeepAlives
+	electoral, canElect := s.store.(shared.Electoral)
+	switch {
+	case opened.Node != nil:
+		s.joinCluster(opened.Node, base)
+	case canElect && cfg.Elect:
+		s.joinElection(electoral, base)
+	default:
 		c, err := coordinator.New(ctx, base)
 		if err != nil {
 			return err
@@ -306,9 +313,9 @@ func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, ad
 		}
 		s.decider = c
 		s.closeDecider = c.Close
-		if shared, ok := s.store.(storage.Shared); ok {
+		if store, ok := s.store.(storage.Shared); ok {
 			s.forwardedHandler = c
-			s.nodes = shared.Nodes
+			s.nodes = store.Nodes
 		}
 	}
 	if s.nodes != nil {
@@ -402,7 +409,7 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 		MaxConnections: cfg.MaxConnections, MaxRequests: cfg.MaxRequests,
 		MaxApplicationRequests: cfg.MaxApplicationRequests, OverloadLatency: cfg.OverloadLatency,
 		FirstBytesTimeout: cfg.FirstBytesTimeout, ReadIdleTimeout: cfg.ReadIdleTimeout,
-		BatchResponses: cfg.BatchResponses, Hazards: s.hazards, Identify: s.identifier(), OverloadRemedy: overloadRemedy(cfg.StoreMode),
+		BatchResponses: cfg.BatchResponses, Hazards: s.hazards, Identify: s.identifier(), OverloadRemedy: overloadRemedy(cfg),
 	}
 	if store, ok := s.store.(interface{ Behind() time.Duration }); ok {
 		g.StoreBehind = store.Behind
@@ -422,6 +429,10 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 		g.Collectors = append(g.Collectors, historyMetrics(s.history.Stats)...)
 	}
 	g.Collectors = append(g.Collectors, callbackMetrics(s.callbacks)...)
+	if s.elector != nil {
+		g.Elects = s.electsNow
+		g.Collectors = append(g.Collectors, electionMetrics(s.address, s.elector.Status)...)
+	}
 	if s.node != nil {
 		g.Store = s.node.Serve
 		// Turn clients away while this node cannot serve them: it is not a member of
@@ -464,6 +475,9 @@ func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener)
 	s.work.Go(func() { s.beginAccounts(background) })
 	if s.runRouter != nil {
 		s.work.Go(func() { s.runRouter(background) })
+	}
+	if s.elector != nil {
+		s.work.Go(func() { s.elector.Run(background) })
 	}
 	if s.node != nil {
 		s.work.Go(func() { s.catchUp(background) })

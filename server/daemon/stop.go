@@ -112,6 +112,9 @@ func (s *coordinatorServer) stopServing(ctx context.Context) {
 		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
 	}
 	s.handOver(ctx) // This must happen while the next leader can still connect.
+	if s.elector != nil {
+		s.leaveElection(ctx)
+	}
 	s.gateway.Stop()
 	if err := s.decider.Drain(ctx); err != nil {
 		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/gateway"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -17,11 +18,15 @@ import (
 // the store's files look like old, disposable logs.
 const MakeRoom = "make the disk larger, or delete or move other files on it: those in the data directory hold the open transactions"
 
-// overloadRemedy returns advice on how to add capacity to a server with the given store mode.
-func overloadRemedy(storeMode string) string {
-	switch strings.ToLower(storeMode) {
+// overloadRemedy returns advice on how to add capacity to a server with the given store.
+func overloadRemedy(cfg *config.Config) string {
+	switch strings.ToLower(cfg.StoreMode) {
 	case "db":
-		return "if this server's processors are busy, add processors, or servers with the same store.db.url; " +
+		more := "add processors, or servers with the same store.db.url; "
+		if cfg.Elect {
+			more = "add processors to each node, because more nodes add no capacity; "
+		}
+		return "if this server's processors are busy, " + more +
 			"otherwise give the database more processors or a faster disk, or move to the embedded log (docs/capacity.md)"
 	case "redis":
 		return "if this server's processors are busy, add processors; otherwise give Redis a faster processor or disk, " +
@@ -93,6 +98,7 @@ func (s *coordinatorServer) notices() (all []operator.Warning) {
 	if s.storeNotices != nil {
 		all = s.storeNotices()
 	}
+	all = append(all, s.electionNotices()...)
 	namesakes := s.peers.Namesakes() // resource ids that two different databases share
 	for _, n := range namesakes[:min(len(namesakes), maxAliasWarnings)] {
 		all = append(all, namesakeNotice(n))

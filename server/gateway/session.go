@@ -173,9 +173,11 @@ func (s *Server) identifyCoordinator(reply coordinator.Replier) {
 	})
 }
 
-// sharesStore reports whether this server uses a store that other nodes may share, such as a database, rather than the
-// embedded log.
-func (s *Server) sharesStore() bool { return s.cfg.Mesh != nil && s.cfg.Store == nil }
+// sharesStore reports whether other nodes may decide transactions at the same time, as on a database without an elected
+// node.
+func (s *Server) sharesStore() bool {
+	return s.cfg.Mesh != nil && s.cfg.Store == nil && (s.cfg.Elects == nil || !s.cfg.Elects())
+}
 
 // endReservations releases the client's row reservations after its connection has ended. The request goes through the
 // coordinator, because another node may keep the reservations.

@@ -1,4 +1,4 @@
-// Package lead routes requests to the leader of a Raft cluster, so that a client can connect to any node.
+// Package lead routes requests to the leader of a Raft cluster, or to the elected node of a shared store, so that a client can connect to any node.
 //
 // Each node has a [Router] between its gateway and the coordinator. While the node is the leader, the Router runs a
 // coordinator, a new one for each term. Otherwise it forwards requests to the leader, holds them for a while if there

@@ -26,6 +26,12 @@ type Term interface {
 	Ended() <-chan struct{}
 }
 
+// Retirer is implemented by a Term that can pass its coordinator's memory on to the next term.
+type Retirer interface {
+	// Retire is called once, after the term's coordinator has been closed. c is nil if it could not be started.
+	Retire(ctx context.Context, c *coordinator.Coordinator)
+}
+
 // Election gives access to the cluster's leader election.
 type Election interface {
 	// Lead blocks until this node is the leader. It returns the same Term for as long as that lasts.
@@ -62,13 +68,15 @@ type Config struct {
 	Parting time.Duration
 }
 
-// Router stands in for the coordinator on a node of a Raft cluster. It passes each request to the local coordinator if
+// Router stands in for the coordinator on a node of a Raft cluster, or on a node with store.elect. It passes each request to the local coordinator if
 // this node is the leader, and forwards it to the leader otherwise. It implements gateway.Coordinator.
 type Router struct {
 	cfg     Config
 	local   atomic.Pointer[coordinator.Coordinator] // nil unless this node is the leader
 	stage   atomic.Int32                            // stageServing, stageDraining or stageRefusing
 	pending [stageRefusing + 1]atomic.Int64         // requests in progress, by the stage at which they arrived
+	// refusesBegins is set by DrainLocal.
+	refusesBegins atomic.Bool
 
 	leader leader // used only by Run's goroutine
 	// leaderlessSince is the time since which no leader has been known. unreachableSince is the time since which the
@@ -139,18 +147,31 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 		return false
 	}
 	stage := r.stage.Load()
-	if stage == stageRefusing && !isKeepAlive(m, head) {
-		var head map[string]string
-		if _, isBegin := m.(*protocol.GlobalBegin); isBegin && from.Qiao {
-			head = ext.Failure{Leaving: true}.Head()
+	_, isBegin := m.(*protocol.GlobalBegin)
+	if stage == stageRefusing && !isKeepAlive(m, head) || isBegin && r.refusesBegins.Load() {
+		refuse := func() {
+			reply(coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), leavingHead(from))
 		}
-		reply(coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), head)
+		if from.Qiao && !isBegin { // Without another node, the client repeats such a request here, with no pause of its own.
+			time.AfterFunc(r.cfg.RetryEvery, refuse)
+		} else {
+			refuse()
+		}
 		return true
 	}
 	r.pending[stage].Add(1)
 	ext.StripRequest(head) // Remove the headers that only nodes may send.
 	r.route(&request{from: from, m: m, head: head, reply: reply, stage: stage})
 	return true
+}
+
+// leavingHead returns the head map that makes a Qiao client repeat its request on another connection, even if it must
+// wait for one. It returns nil for other clients.
+func leavingHead(from coordinator.Caller) map[string]string {
+	if !from.Qiao {
+		return nil
+	}
+	return ext.Failure{Leaving: true}.Head()
 }
 
 // isKeepAlive reports whether m is a keep-alive, by which a transaction's initiator
@@ -336,7 +357,11 @@ func (r *Router) giveUp(q *request) {
 		why = "this may have been carried out, and the answer was lost; ask again"
 		makeResponse = coordinator.Failed
 	}
-	r.finish(q, makeResponse(q.m, fmt.Sprintf("%s: %v", why, q.waitReason)), q.unknownOutcomeHead())
+	head := q.unknownOutcomeHead()
+	if !q.outcomeUnknown && r.stage.Load() != stageServing {
+		head = leavingHead(q.from)
+	}
+	r.finish(q, makeResponse(q.m, fmt.Sprintf("%s: %v", why, q.waitReason)), head)
 }
 
 // unknownOutcomeHead returns the head map that informs a Qiao client that its request may have been carried out. It
@@ -403,25 +428,32 @@ func (r *Router) lead(ctx context.Context) {
 			return // ctx has ended, or the store has stopped.
 		}
 		c := r.startCoordinator(ctx, t)
-		if c == nil {
-			continue
+		if c != nil {
+			r.serve(ctx, t, c)
 		}
-		r.mu.Lock()
-		r.current = c
-		r.mu.Unlock()
-		r.local.Store(c)
-		r.retryWaiting()
-		select {
-		case <-t.Ended():
-		case <-ctx.Done():
+		if retirer, ok := t.(Retirer); ok {
+			retirer.Retire(ctx, c)
 		}
-		r.local.Store(nil)
-		c.Close()
-		r.mu.Lock()
-		r.pastStats = c.Stats().Over().Plus(r.pastStats) // Over sets the gauges to zero.
-		r.current = nil
-		r.mu.Unlock()
 	}
+}
+
+// serve passes requests to c until t or ctx ends, and then closes c.
+func (r *Router) serve(ctx context.Context, t Term, c *coordinator.Coordinator) {
+	r.mu.Lock()
+	r.current = c
+	r.mu.Unlock()
+	r.local.Store(c)
+	r.retryWaiting()
+	select {
+	case <-t.Ended():
+	case <-ctx.Done():
+	}
+	r.local.Store(nil)
+	c.Close()
+	r.mu.Lock()
+	r.pastStats = c.Stats().Over().Plus(r.pastStats) // Over sets the gauges to zero.
+	r.current = nil
+	r.mu.Unlock()
 }
 
 // startCoordinator creates the coordinator for term t, and retries until that succeeds. It returns nil if t or ctx ends first. Most
@@ -513,6 +545,19 @@ func (r *Router) Stats() coordinator.Stats {
 		return r.current.Stats().Plus(r.pastStats)
 	}
 	return r.pastStats
+}
+
+// DrainLocal precedes Drain if no other node can take over. If this node has a coordinator, DrainLocal refuses only new
+// transactions, and waits until that coordinator is idle. Drain alone would refuse the holder of a row, and then wait
+// for the requests in the row's queue.
+func (r *Router) DrainLocal(ctx context.Context) error {
+	c := r.local.Load()
+	if c == nil {
+		return nil
+	}
+	r.refusesBegins.Store(true)
+	r.stage.Store(stageDraining)
+	return c.Drain(ctx)
 }
 
 // Drain waits until no client request is in progress, or returns an error when ctx ends.

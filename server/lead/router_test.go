@@ -558,6 +558,11 @@ func TestAStoppedNodeSendsAway(t *testing.T) {
 		ours := &replies{}
 		w.Handle(coordinator.Caller{ClientID: "app:1.2.3.4:5", Qiao: true}, &protocol.GlobalBegin{}, nil, ours.take)
 		require.NotEmpty(t, ours.head[protocol.HeadLeaving], "the client waits for another node")
+		registering := &replies{}
+		w.Handle(coordinator.Caller{ClientID: "app:1.2.3.4:5", Qiao: true}, &protocol.BranchRegister{}, nil, registering.take)
+		time.Sleep(time.Second) // in the bubble's time
+		synctest.Wait()
+		require.NotEmpty(t, registering.head[protocol.HeadLeaving], "so do its open transactions")
 		require.Empty(t, w.sent)
 		w.stalled = true
 		w.ask(&protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: "far:1:7"}.Head())

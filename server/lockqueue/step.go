@@ -70,6 +70,11 @@ func New() *Queue {
 	}
 }
 
+// Granted returns the requests that hold a grant.
+func (q *Queue) Granted() []*Waiter {
+	return slices.DeleteFunc(slices.Clone(q.waiters), func(w *Waiter) bool { return w.state != granted })
+}
+
 // Len returns the number of requests and grants in the queue.
 func (q *Queue) Len() int { return len(q.waiters) }
 

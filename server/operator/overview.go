@@ -109,7 +109,8 @@ func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 // Node describes one server of a cluster, or a standalone server.
 type Node struct {
 	Address string `json:"address"`
-	// Role is "leader", "follower" or "member".
+	// Role is "leader" or "follower" with the embedded log. With a database or Redis, it is "active" or "standby" while a
+	// node is elected, and otherwise "member".
 	Role string `json:"role"`
 	Self bool   `json:"self"`
 	// Problem describes any fault of the node, as seen by the responding node.

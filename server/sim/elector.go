@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/election"
+	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/lead"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -24,6 +25,8 @@ type electionStore struct {
 	downUntil time.Duration
 	// served lists the terms that have held a lease, in that order.
 	served []election.Term
+	// bequests holds the memory that terms have left when they resigned.
+	bequests map[election.Term][]byte
 }
 
 // isSuperseded reports whether another term has held a lease after term.
@@ -41,8 +44,10 @@ type elector struct {
 	cutOffUntil time.Duration
 	// machine is nil while the process is not running. Each start creates a new one.
 	machine *election.Node
-	// term is the term for which the node's coordinator was started.
-	term election.Term
+	// term is the term for which the node's coordinator was started. shared is true if it was started without a term,
+	// because the store is shared.
+	term   election.Term
+	shared bool
 }
 
 func newElector(n *node) *elector { return &elector{n: n, clockRate: 90 + n.w.rng.IntN(21)} }
@@ -54,8 +59,9 @@ func (e *elector) reachesStore() bool {
 }
 
 func (e *elector) start() {
-	e.machine = election.New(e.n.index, e.n.w.rng.Uint64)
+	e.machine = election.New(func() int { return e.n.index }, e.n.w.rng.Uint64)
 	e.term = election.Term{}
+	e.shared = false
 	e.requestAfter(0)
 }
 
@@ -116,24 +122,47 @@ func (e *elector) apply(request election.Request) (found election.View, answered
 // follow starts or stops the node's coordinator if its term has changed.
 func (e *elector) follow() {
 	n := e.n
-	term := e.machine.Standing().Term
-	if term == e.term {
+	standing := e.machine.Standing()
+	if standing.Term == e.term && standing.Shared == e.shared {
 		return
 	}
-	e.term = term
+	e.term, e.shared = standing.Term, standing.Shared
 	n.close()
 	n.stop()
-	if term == (election.Term{}) {
+	orders := &dispatcher{n: n, generation: n.generation}
+	switch {
+	case standing.Shared:
+		n.w.logf("node %d shares the store", n.index)
+		n.w.reach("a node shares the store")
+		n.startCoordinator(n.store(n.generation), orders)
+	case standing.Active():
+		n.w.logf("node %d is active in epoch %d", n.index, e.term.Epoch)
+		store := termStore{Store: n.store(n.generation), e: e, term: e.term}
+		n.startCoordinator(store, lead.Fenced(orders, store))
+	default:
 		n.w.logf("node %d stands by", n.index)
-		return
 	}
-	n.w.logf("node %d is active in epoch %d", n.index, term.Epoch)
-	store := termStore{Store: n.store(n.generation), e: e, term: term}
-	n.startCoordinator(store, lead.Fenced(&dispatcher{n: n, generation: n.generation}, store))
 }
 
-// resign gives up the node's term, as for a planned transfer.
+// configure adapts the configuration of the coordinator that follow starts.
+func (e *elector) configure(cfg *coordinator.Config) {
+	cfg.Elects = true
+	cfg.Leads = !e.shared
+	if e.machine == nil {
+		return
+	}
+	cfg.Inherited = e.n.w.election.bequests[e.machine.Standing().Predecessor]
+	if cfg.Inherited != nil {
+		e.n.w.reach("a node inherits the reads")
+	}
+}
+
+// resign gives up the node's term, as for a planned transfer. It leaves the coordinator's memory if that can be closed.
 func (e *elector) resign() {
+	if c := e.n.coordinator; e.n.close() && e.machine.Standing().Active() {
+		e.n.w.election.bequests[e.term] = c.Bequest(1 << 20)
+	}
+	e.n.up = false
 	e.machine.Resign()
 	e.follow()
 }
@@ -173,7 +202,16 @@ func (e *elector) checkLease(term election.Term) error {
 	return nil
 }
 
-// fencedStore is the store's side of the connection. It checks the fence atomically with each write of one term.
+// checkAdmitted is called after a check of locks in term. It fails if another coordinator may have released a row unseen.
+func (e *elector) checkAdmitted(term election.Term) error {
+	if store := e.n.w.election; (store.Shared || store.Outside != store.Record.Outside || store.Record.Term != term) && e.n.mutant != NoLease {
+		return errNoLease
+	}
+	return nil
+}
+
+// fencedStore is the store's side of the connection. It checks the fence atomically with each write of one term. With the
+// zero term, it counts the writes instead.
 type fencedStore struct {
 	storage.Store
 	e    *elector
@@ -183,7 +221,9 @@ type fencedStore struct {
 func (s fencedStore) Apply(ctx context.Context, b *storage.Batch) error {
 	n := s.e.n
 	store := &n.w.election
-	if !store.Admits(s.term) && n.mutant != NoFence {
+	if s.term == (election.Term{}) {
+		store.Outside++
+	} else if !store.Admits(s.term) && n.mutant != NoFence {
 		n.w.reach("the store refuses a write of a deposed node")
 		return errNoLease
 	}
@@ -226,8 +266,15 @@ func (w *world) activeNode() *node {
 	return active
 }
 
-// scheduleElectionFaults schedules planned transfers, outages of the store, nodes that cannot reach it, and failovers.
+// scheduleElectionFaults schedules planned transfers, outages of the store, nodes that cannot reach it, failovers, and
+// visits of a coordinator that takes no part in the election.
 func (w *world) scheduleElectionFaults() {
+	w.election.bequests = map[election.Term][]byte{}
+	w.every(w.plan.Outsider, func() {
+		w.logf("an outsider uses the store")
+		w.election.Shared = true
+		w.after(w.between(50*time.Millisecond, 3*time.Second), func() { w.election.Shared = false })
+	})
 	w.every(w.plan.Transfer, func() {
 		if n := w.activeNode(); n != nil && !n.isSuspended() {
 			w.reach("the active node resigns")
@@ -255,7 +302,8 @@ func (w *world) scheduleElectionFaults() {
 		if restored.Term != store.Record.Term {
 			w.reach("a failover loses a takeover")
 		}
-		store.View = election.View{Record: restored, Server: store.Server + 1}
+		store.Record = restored
+		store.Server++
 		store.unreplicated = slices.Clone(records[:len(records)-1])
 	})
 }

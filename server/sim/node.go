@@ -114,10 +114,10 @@ func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatch
 	machine.Parallel = n.w.plan.Parallel
 	n.w.logf("node %d starts life %d, clock off by %s", n.index, generation, n.skew)
 	n.spawn(func() {
-		c, err := openCoordinator(coordinator.Config{
+		cfg := coordinator.Config{
 			Store:      store,
 			Sole:       n.w.plan.Log && n.w.plan.Nodes == 1,
-			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1 || n.w.plan.Elects,
+			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
 			Dispatcher: orders,
 			Address:    n.address, WorkerID: n.index, Machine: machine,
 			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.checker,
@@ -128,7 +128,11 @@ func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatch
 			},
 			AnswerTimeout: answerTimeout, CallerTimeout: callerTimeout,
 			OrdersInFlight: 4, OrdersQueued: 16, ReadMemory: n.w.plan.ReadMemory,
-		})
+		}
+		if n.elector != nil {
+			n.elector.configure(&cfg)
+		}
+		c, err := openCoordinator(cfg)
 		switch {
 		case n.generation != generation:
 			// The node has crashed or lost the leadership in the meantime.
@@ -170,7 +174,7 @@ func (n *node) poll(generation int) {
 			if err := c.Poll(context.Background()); err != nil {
 				n.w.logf("node %d cannot poll: %v", n.index, err)
 			}
-			if !n.w.plan.Log && !n.w.plan.Elects {
+			if !n.w.plan.Log && (n.elector == nil || n.elector.shared) {
 				c.RecheckLocks()
 			}
 			n.poll(generation)

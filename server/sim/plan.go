@@ -72,9 +72,9 @@ type plan struct {
 	Election, Partition, FullDisk, LostDisk, Removal time.Duration
 	// Elects makes the nodes of a shared store elect an active node, so that only this node runs a coordinator.
 	Elects bool
-	// Mean times, in worlds with Elects, between planned transfers, outages of the store, and failovers of the store
-	// that may lose heartbeats and takeovers; 0 means never.
-	Transfer, StoreOutage, StoreFailover time.Duration
+	// Mean times, in worlds with Elects, between planned transfers, outages of the store, failovers of the store that
+	// may lose heartbeats and takeovers, and visits of a coordinator without the election; 0 means never.
+	Transfer, StoreOutage, StoreFailover, Outsider time.Duration
 	// LockWait is how long Qiao's clients let a registration wait for a lock at the coordinator. With 0, they do not
 	// ask to wait.
 	LockWait time.Duration
@@ -202,6 +202,7 @@ func (p *plan) useElection(rng *rand.Rand) {
 	p.Transfer = every(0, 0, 6*time.Second)
 	p.StoreOutage = every(0, 6*time.Second)
 	p.StoreFailover = every(0, 0, 2*time.Second, 6*time.Second)
+	p.Outsider = every(0, 0, 8*time.Second)
 
 	p.Log = false
 	p.BackgroundFrom = 0

@@ -26,10 +26,10 @@ func (n *node) shutDown(deadline time.Duration) {
 		})
 		return
 	}
-	n.close()
 	if n.elector != nil {
-		n.stop()
 		n.elector.leave()
+	} else {
+		n.close()
 	}
 	n.crash()
 }
@@ -41,14 +41,14 @@ func (n *node) shutDown(deadline time.Duration) {
 // Coordinator.Close blocks while the store or a task (a simulated goroutine) is
 // busy, which would hang the simulator's only thread. In that case close does
 // nothing, and the caller's shutdown amounts to a crash.
-func (n *node) close() {
+func (n *node) close() (closed bool) {
 	if !n.up || len(n.w.violations) > 0 {
-		return
+		return false
 	}
 	hasWork := n.pending > 0 || len(n.tasks) > 0
 	logIsBusy := n.member != nil && !n.member.idle()
 	if hasWork || logIsBusy {
-		return
+		return false
 	}
 
 	answers := map[uint64]func(){}
@@ -62,6 +62,7 @@ func (n *node) close() {
 		answers[id]()
 	}
 	n.checkAnswered()
+	return true
 }
 
 func (n *node) checkAnswered() {

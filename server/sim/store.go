@@ -45,13 +45,13 @@ type remoteStore struct {
 	storage.Store
 	n          *node
 	generation int
-	// term is zero unless the nodes elect an active node.
+	// term is zero unless the node is the elected one.
 	term election.Term
 }
 
 // checkLease ends a read. It returns an error if the node may no longer be the active node.
 func (s *remoteStore) checkLease() error {
-	if s.n.elector == nil {
+	if s.term == (election.Term{}) {
 		return nil
 	}
 	return s.n.elector.checkLease(s.term)
@@ -146,7 +146,10 @@ func (s *remoteStore) CheckLocks(ctx context.Context, xid string, rows []storage
 	if err := s.simulateRequest(); err != nil {
 		return err
 	}
-	return cmp.Or(s.checkLease(), s.Store.CheckLocks(ctx, xid, rows))
+	if s.term == (election.Term{}) {
+		return s.Store.CheckLocks(ctx, xid, rows)
+	}
+	return cmp.Or(s.checkLease(), s.n.elector.checkAdmitted(s.term), s.Store.CheckLocks(ctx, xid, rows))
 }
 
 func (s *remoteStore) Due(ctx context.Context, now int64, limit int) ([]string, error) {

@@ -48,7 +48,7 @@ var (
 		*g = storage.Global{
 			ID: e.ID, Status: protocol.StatusBegin,
 			ApplicationID: e.ApplicationID, Group: e.Group, Name: e.Name, Labels: e.Labels,
-			BeganAt: st.now, TimeoutMillis: timeout,
+			BeganAt: st.now, TimeoutMillis: timeout, Tracked: e.Tracked,
 		}
 		g.DueAt = g.Deadline()
 	}}

@@ -22,6 +22,8 @@ type Begin struct {
 	// specify a longer timeout: see storage.Global.Timeout.
 	TimeoutMillis int32
 	Labels        storage.Labels
+	// Tracked sets storage.Global.Tracked.
+	Tracked bool
 }
 
 // Register adds a branch with a new id.

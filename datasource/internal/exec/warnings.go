@@ -57,7 +57,7 @@ func (c *Conn) warnOfFallback(ctx context.Context) {
 		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so preset 2 falls back to the locks of preset 1: "+
 			"transactions that read the same row run one at a time, and a change by a program without Qiao is noticed "+
 			"only if one data source both loads and saves the row",
-			"remedy", "use a current Qiao coordinator on its embedded log; or read rows that everybody reads with a context of datasource.AllowDirty",
+			"remedy", "use a current Qiao coordinator on its embedded log, or with store.elect; or read rows that everybody reads with a context of datasource.AllowDirty",
 			"resource", protocol.HideCredentials(c.source.ResourceID))
 	})
 }

@@ -41,6 +41,15 @@ func Qiao(t testing.TB, arguments ...string) *Coordinator {
 	return c
 }
 
+// OlderQiao is like Qiao, but starts the executable of a release. It passes only flags that every release knows.
+func OlderQiao(t testing.TB, program string, arguments ...string) *Coordinator {
+	t.Helper()
+	c := newCoordinator(t, program, nil)
+	c.arguments = slices.Clone(arguments)
+	c.Restart()
+	return c
+}
+
 // QiaoProgram returns the path of the qiao executable under test. If QiaoVariable is not set, it builds an executable,
 // which is removed when the test ends.
 func QiaoProgram(t testing.TB) string {
@@ -141,6 +150,11 @@ func (c *Coordinator) Freeze() {
 
 // Thaw resumes a coordinator that Freeze has suspended.
 func (c *Coordinator) Thaw() { _ = resume(c.cmd.Process.Pid) }
+
+// AddArguments appends to the coordinator's command line. They take effect at the next Restart.
+func (c *Coordinator) AddArguments(arguments ...string) {
+	c.arguments = append(c.arguments, arguments...)
+}
 
 // Restart starts a stopped coordinator with its existing port and data, and waits until it is ready.
 func (c *Coordinator) Restart() {

@@ -44,6 +44,8 @@ func TestAnOverwriteIsRefusedExactlyIfItsRowHasChanged(t *testing.T) {
 			case action == 40:
 				m = New(now, limit)
 				mayForget = true
+			case action == 39:
+				m = handOver(t, m, now, limit)
 			case action%3 == 0:
 				m.Remember(tx(numbers[i]), read(row, values[row]), now)
 				if _, known := changed[i][row]; !known {

@@ -77,7 +77,7 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	store, err := sqldb.Open(ctx, sqldb.Config{
 		Type: kind, DSN: dsn, URL: url, PasswordNow: passwordReader(db.PasswordFile, password), CreateTables: db.CreateTables,
-		Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease, Logger: logger,
+		Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease, Elects: cfg.Elect, Logger: logger,
 	})
 	if err != nil {
 		return daemon.Opened{}, fmt.Errorf("open the store in %s: %w", place, err)
@@ -130,7 +130,7 @@ func openRedisStore(ctx context.Context, cfg *config.Config, address string, log
 		Nodes: config.Hosts(r.ClusterNodes), HashTag: r.HashTag, User: r.User, Password: password, Database: r.Database,
 		PasswordNow: passwordReader(r.PasswordFile, password),
 		Connections: r.Connections, WaitReplicas: r.WaitReplicas, WaitAllReplicas: r.WaitAllReplicas, WaitTimeout: r.WaitTimeout,
-		Node: address, Lease: r.NodeLease, Logger: logger,
+		Node: address, Lease: r.NodeLease, Elects: cfg.Elect, Logger: logger,
 	})
 	if err != nil {
 		return daemon.Opened{}, fmt.Errorf("open the store in %s: %w", place, err)

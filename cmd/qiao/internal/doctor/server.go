@@ -25,6 +25,9 @@ func (d *doctor) checkServers(ctx context.Context) {
 	addressesByVersion := map[string][]string{overview.Version: {d.Server}}
 	for _, n := range overview.Nodes {
 		d.nodes = append(d.nodes, n.Address)
+		if n.Role == "active" && n.Problem == "" {
+			d.pass("election", n.Address+" is the active node")
+		}
 		switch {
 		case n.Problem != "":
 			d.problem("node "+n.Address, n.Problem, "start it if it does not run; otherwise see its log, and whether the nodes reach each other")

@@ -121,6 +121,8 @@ export const en = {
   "role.leader": "leader",
   "role.follower": "follower",
   "role.member": "member",
+  "role.active": "active",
+  "role.standby": "standby",
   "role.learner": "learner (catching up)",
   "role.leaving": "removed: stop its server",
   "connected": "Connected",

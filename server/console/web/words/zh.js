@@ -122,6 +122,8 @@ export const zh = {
   "role.leader": "领导者",
   "role.follower": "跟随者",
   "role.member": "成员",
+  "role.active": "活动节点",
+  "role.standby": "备用节点",
   "role.learner": "学习者（正在追赶日志）",
   "role.leaving": "已移除：请停止其服务器",
   "connected": "已连接",

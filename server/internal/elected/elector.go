@@ -1,0 +1,258 @@
+// Package elected runs the election of an active node on a database or Redis, and offers it to a lead.Router.
+//
+// The [Elector] sends the requests of package election to the store. Its node is in one of three states:
+//   - It is active, and decides all transactions through a [Term].
+//   - It stands by, and forwards its clients' requests to the active node.
+//   - It shares the store with a coordinator that takes no part in the election. Each node then decides for its own
+//     clients, and Lead returns a [SharedTerm].
+//
+// internal/election/DESIGN.md has the rules.
+package elected
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/election"
+	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/lead"
+	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
+)
+
+// Elector is one node's part in the election. It implements lead.Election.
+type Elector struct {
+	store   shared.Electoral
+	address string
+	logger  *slog.Logger
+	// origin is the zero of the election's monotonic clock.
+	origin time.Time
+	// wake ends the pause before the next request.
+	wake chan struct{}
+
+	mu   sync.Mutex
+	node *election.Node
+	// held is the record as of the latest heartbeat that the store has admitted.
+	held election.Record
+	// At most one of term and sharedTerm is set.
+	term       *Term
+	sharedTerm *SharedTerm
+	leader     string
+	// changed is closed and replaced when term, sharedTerm or leader changes, and when a release has been answered.
+	changed chan struct{}
+}
+
+// New returns the Elector of the node with the given address. The caller must also call [Elector.Run].
+func New(store shared.Electoral, address string, logger *slog.Logger) *Elector {
+	return &Elector{
+		store: store, address: address, logger: logger, origin: time.Now(),
+		wake: make(chan struct{}, 1), node: election.New(store.WorkerID, rand.Uint64), changed: make(chan struct{}),
+	}
+}
+
+func (e *Elector) now() time.Duration { return time.Since(e.origin) }
+
+// Run takes part in the election until ctx ends.
+func (e *Elector) Run(ctx context.Context) {
+	var alarm coordinator.Alarm
+	for {
+		pause, err := e.exchange(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err != nil && alarm.Ring(time.Now()):
+			e.logger.Warn("this node cannot take part in the election; trying again", "error", err)
+		case err == nil && alarm.End():
+			e.logger.Info("this node takes part in the election again")
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.wake:
+		case <-time.After(pause):
+		}
+	}
+}
+
+// exchange sends one request to the store, and returns the pause before the next.
+func (e *Elector) exchange(ctx context.Context) (pause time.Duration, _ error) {
+	e.mu.Lock()
+	request := e.node.Next(e.now())
+	e.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(ctx, election.Lease) // A later response would give no lease.
+	defer cancel()
+	view, err := e.store.Elect(ctx, request)
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err != nil {
+		return e.node.Failed(), err
+	}
+	wasReleasing := e.node.Releasing()
+	pause = e.node.Answered(e.now(), view)
+	if view.Admits(e.node.Standing().Term) {
+		e.held = view.Record
+	}
+	e.follow()
+	if wasReleasing {
+		e.announceChange()
+	}
+	return pause, nil
+}
+
+// follow begins and ends terms according to the node's standing. The caller holds e.mu.
+func (e *Elector) follow() {
+	standing := e.node.Standing()
+	term, sharedTerm, leader := e.term, e.sharedTerm, e.leader
+
+	if e.term != nil && e.term.id != standing.Term {
+		e.term.end()
+		e.term = nil
+		e.logger.Info("this node is no longer the active one")
+	}
+	if e.sharedTerm != nil && !standing.Shared {
+		close(e.sharedTerm.ended)
+		e.sharedTerm = nil
+		e.logger.Info("all nodes of the store have store.elect, so they elect an active node")
+	}
+	if e.term == nil && standing.Active() {
+		e.term = newTerm(e, standing)
+		e.logger.Info("this node is the active one", "epoch", standing.Term.Epoch)
+	}
+	if e.sharedTerm == nil && standing.Shared {
+		e.sharedTerm = &SharedTerm{Store: e.store, ended: make(chan struct{})}
+		e.logger.Warn("a coordinator without store.elect uses the store, so no node is elected, and queries lock their rows")
+	}
+	e.store.TakeAllWork(e.term != nil)
+	e.leader = e.addressOfLeader(standing)
+
+	if term != e.term || sharedTerm != e.sharedTerm || leader != e.leader {
+		e.announceChange()
+	}
+}
+
+func (e *Elector) addressOfLeader(s election.Standing) string {
+	if s.Active() || s.Shared {
+		return e.address
+	}
+	if s.Leader == election.NoLeader {
+		return ""
+	}
+	nodes := e.store.Nodes()
+	i := slices.IndexFunc(nodes, func(n storage.Node) bool { return n.Worker == s.Leader })
+	if i < 0 { // It has just started.
+		e.store.AfterRenewal(func([]storage.Node, error) {})
+		return ""
+	}
+	return nodes[i].Address
+}
+
+func (e *Elector) announceChange() {
+	close(e.changed)
+	e.changed = make(chan struct{})
+}
+
+// await blocks until condition, which is called with e.mu held, returns true.
+func (e *Elector) await(ctx context.Context, condition func() bool) error {
+	for {
+		e.mu.Lock()
+		met, changed := condition(), e.changed
+		e.mu.Unlock()
+		if met {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Lead implements lead.Election. It returns a *Term or a *SharedTerm.
+func (e *Elector) Lead(ctx context.Context) (term lead.Term, err error) {
+	err = e.await(ctx, func() bool {
+		switch {
+		case e.sharedTerm != nil:
+			term = e.sharedTerm
+		case e.term != nil && !e.term.over:
+			e.term.taken = true
+			term = e.term
+		}
+		return term != nil
+	})
+	return term, err
+}
+
+// Leader implements lead.Election. While the store is shared, each node is its own leader.
+func (e *Elector) Leader() (address string, changed <-chan struct{}) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.leader, e.changed
+}
+
+// Status describes the election as one node sees it.
+type Status struct {
+	// Active is the address of the active node, or "" if there is none, or it is unknown.
+	Active string
+	// Shared is true while a coordinator that takes no part prevents the election.
+	Shared bool
+}
+
+// Status returns the node's current knowledge.
+func (e *Elector) Status() Status {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.sharedTerm != nil {
+		return Status{Shared: true}
+	}
+	return Status{Active: e.leader}
+}
+
+// Leave makes the node a standby for good. If it is active, Leave lets its coordinator finish and store its memory, and
+// releases the record, so that the next active node neither waits nor fails a transaction.
+func (e *Elector) Leave(ctx context.Context) error {
+	e.mu.Lock()
+	e.node.Withdraw()
+	term := e.term
+	if term != nil {
+		term.end()
+	}
+	inUse := term != nil && term.taken
+	e.mu.Unlock()
+
+	if inUse {
+		select {
+		case <-term.retired:
+		case <-ctx.Done():
+		}
+	}
+
+	e.mu.Lock()
+	e.node.Resign()
+	e.follow()
+	e.mu.Unlock()
+	select {
+	case e.wake <- struct{}{}:
+	default:
+	}
+	return e.await(ctx, func() bool { return !e.node.Releasing() })
+}
+
+// SharedTerm is a period in which each node decides for its own clients, and uses the store as if there were no
+// election. It implements lead.Term.
+type SharedTerm struct {
+	storage.Store
+	ended chan struct{}
+}
+
+// Check implements lead.Term. No node can be deposed while the store is shared.
+func (*SharedTerm) Check() error { return nil }
+
+// Ended implements lead.Term.
+func (t *SharedTerm) Ended() <-chan struct{} { return t.ended }

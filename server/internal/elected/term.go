@@ -1,0 +1,144 @@
+package elected
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/election"
+	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/shared"
+)
+
+// Term is the store during one term of the active node. Its writes are fenced, and its reads fail unless the node is
+// certain to be active afterwards. It implements lead.Term.
+type Term struct {
+	storage.Movable
+	e               *Elector
+	id, predecessor election.Term
+	// ended is closed when the term accepts no more requests, and retired when its coordinator has finished.
+	ended, retired chan struct{}
+	// over is true once ended is closed, and taken once Lead has returned the term. Elector.mu guards both.
+	over, taken bool
+
+	mu sync.Mutex
+	// open holds the state of each undecided transaction that this term has begun. They are tracked, so no other
+	// coordinator changes them. Each check of a read loads its transaction twice.
+	open map[string]*storage.State
+}
+
+func newTerm(e *Elector, s election.Standing) *Term {
+	return &Term{
+		Movable: e.store, e: e, id: s.Term, predecessor: s.Predecessor,
+		ended: make(chan struct{}), retired: make(chan struct{}), open: map[string]*storage.State{},
+	}
+}
+
+// end stops the term's reads and writes. The caller holds Elector.mu.
+func (t *Term) end() {
+	if !t.over {
+		t.over = true
+		close(t.ended)
+	}
+}
+
+// Ended implements lead.Term.
+func (t *Term) Ended() <-chan struct{} { return t.ended }
+
+// Check implements lead.Term.
+func (t *Term) Check() error {
+	_, err := t.record()
+	return err
+}
+
+// record returns the record with which to fence a write. It fails unless the node holds its lease.
+func (t *Term) record() (election.Record, error) {
+	e := t.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if t.over || !e.node.Standing().Holds(e.now()) {
+		return election.Record{}, shared.ErrDeposed
+	}
+	return e.held, nil
+}
+
+// Submit implements storage.Store.
+func (t *Term) Submit(b *storage.Batch, done func(error)) error {
+	held, err := t.record()
+	if err != nil {
+		return err
+	}
+	err = t.e.store.SubmitFenced(b, held, func(err error) {
+		t.noteResult(b, err)
+		done(err)
+	})
+	if err != nil {
+		t.noteResult(b, err)
+	}
+	return err
+}
+
+// Apply implements storage.Store.
+func (t *Term) Apply(ctx context.Context, b *storage.Batch) error {
+	return shared.Apply(ctx, b, t.Submit)
+}
+
+// noteResult brings t.open up to date with the result of b.
+func (t *Term) noteResult(b *storage.Batch, err error) {
+	if _, conflict := errors.AsType[*storage.LockHeld](err); conflict {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := t.open[b.XID]
+	delete(t.open, b.XID)
+	if before == nil && b.Revision == 0 {
+		before = new(storage.State)
+	}
+	if err != nil || before == nil {
+		return
+	}
+	if next, err := before.After(b); err == nil && !next.Finished() && shared.Disguised(&next.Global) {
+		state := *next // The coordinator may reuse next.
+		t.open[b.XID] = &state
+	}
+}
+
+// Load implements storage.Store.
+func (t *Term) Load(ctx context.Context, xid string) (storage.State, error) {
+	t.mu.Lock()
+	state := t.open[xid]
+	t.mu.Unlock()
+	if state == nil {
+		loaded, err := t.Movable.Load(ctx, xid)
+		if err != nil {
+			return storage.State{}, err
+		}
+		state = &loaded
+	}
+	if err := t.Check(); err != nil {
+		return storage.State{}, err
+	}
+	return *state, nil
+}
+
+// CheckLocks implements storage.Store. A free row proves nothing about a read if another coordinator has released it
+// unseen, and such a coordinator can start at any time. So CheckLocks asks the store afterwards whether it still admits
+// the term. The lease cannot tell.
+func (t *Term) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
+	result := t.Movable.CheckLocks(ctx, xid, rows)
+	if _, conflict := errors.AsType[*storage.LockHeld](result); result != nil && !conflict {
+		return result
+	}
+	view, err := t.e.store.Elect(ctx, election.Request{})
+	if err != nil {
+		return err
+	}
+	if !view.Admits(t.id) || t.Check() != nil {
+		return shared.ErrDeposed
+	}
+	return result
+}
+
+// Close implements storage.Store. The store outlives the term.
+func (t *Term) Close() error { return nil }

@@ -1,0 +1,239 @@
+package readset
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// This file copies the memory of reads to the coordinator that serves next: see "Handing the memory over" in DESIGN.md.
+// The names of the snapshots' fields are a stored format.
+
+// Snapshot is the content of a Memory, in a form that can be encoded.
+type Snapshot struct {
+	Horizon      int64
+	Transactions []savedTransaction
+	// Counts holds those of savePredictor.counts that have seen a save, as key, reads, saves and reads since the last save.
+	Counts [][4]uint64
+}
+
+type savedTransaction struct {
+	Number     int64
+	Incomplete bool
+	Bytes      int
+	Tables     []string
+	Rows       []savedRow
+	Lookups    []savedLookup
+	Branches   []savedBranch
+	SetEdits   []savedSetEdit
+}
+
+type savedRow struct {
+	Resource, Query  string
+	Fingerprint      uint64
+	ReadAfter        int64
+	AnyName, OwnName uint64
+	Columns          []savedColumn
+	Saved            bool
+}
+
+type savedColumn struct {
+	Name                                     string
+	Value, Written, EarlierDigest            uint64
+	Locked, SawOtherValue, Refused, Original bool
+}
+
+type savedLookup struct {
+	Resource, Query  string
+	Fingerprint, Row uint64
+}
+
+type savedBranch struct {
+	ID int64
+	// Rows has only the keys and the columns.
+	Rows     []savedRow
+	Lookups  []savedLookup
+	Accepted []string
+}
+
+// savedSetEdit names the branches by their ids, which are 0 for a branch that has failed.
+type savedSetEdit struct {
+	Table, Reason         string
+	InsertedBy, RemovedBy int64
+}
+
+// countBytes is the estimated size of an element of Snapshot.Counts.
+const countBytes = 32
+
+// Snapshot copies about maxBytes of the memory, beginning with the smallest transactions. The others are copied as
+// incomplete, or are left out and raise the horizon.
+func (m *Memory) Snapshot(maxBytes int) Snapshot {
+	s := Snapshot{Horizon: m.horizon}
+	for key, n := range m.predictor.counts.All {
+		if n.saves > 0 && len(s.Counts)*countBytes < maxBytes/8 {
+			s.Counts = append(s.Counts, [4]uint64{key, uint64(n.reads), uint64(n.saves), uint64(n.readsSinceSave)})
+		}
+	}
+	smallestFirst := slices.SortedFunc(maps.Keys(m.transactions), func(a, b int64) int {
+		return cmp.Or(cmp.Compare(m.transactions[a].bytes, m.transactions[b].bytes), cmp.Compare(a, b))
+	})
+	for _, number := range smallestFirst {
+		t := m.transactions[number]
+		if t.bytes > maxBytes {
+			t = &transaction{incomplete: true, tables: t.tables, bytes: transactionBytes + len(t.tables)*entryBytes}
+		}
+		if t.bytes > maxBytes {
+			s.Horizon = max(s.Horizon, number)
+			continue
+		}
+		maxBytes -= t.bytes
+		s.Transactions = append(s.Transactions, t.save(number))
+	}
+	return s
+}
+
+func (t *transaction) save(number int64) savedTransaction {
+	saved := savedTransaction{
+		Number: number, Incomplete: t.incomplete, Bytes: t.bytes, Tables: slices.Collect(maps.Keys(t.tables)), Lookups: saveLookups(t.lookups),
+	}
+	keys := make(map[*row]rowKey, len(t.rows))
+	for key, r := range t.rows {
+		keys[r] = key
+		saved.Rows = append(saved.Rows, savedRow{
+			Resource: key.resource, Fingerprint: key.fingerprint, Query: r.query, ReadAfter: r.readAfter,
+			AnyName: r.countKeys.anyName, OwnName: r.countKeys.ownName, Columns: saveColumns(r.columns), Saved: r.saved,
+		})
+	}
+	ids := make(map[*branchUndo]int64, len(t.branches))
+	for id, undo := range t.branches {
+		ids[undo] = id
+		b := savedBranch{ID: id, Lookups: saveLookups(undo.lookups), Accepted: undo.accepted}
+		for r, columns := range undo.columns {
+			b.Rows = append(b.Rows, savedRow{Resource: keys[r].resource, Fingerprint: keys[r].fingerprint, Columns: saveColumns(columns)})
+		}
+		saved.Branches = append(saved.Branches, b)
+	}
+	for table, edit := range t.setEdits {
+		saved.SetEdits = append(saved.SetEdits, savedSetEdit{table, edit.reason, ids[edit.insertedBy], ids[edit.removedBy]})
+	}
+	return saved
+}
+
+func saveColumns(columns []column) (saved []savedColumn) {
+	for _, c := range columns {
+		saved = append(saved, savedColumn{c.name, c.value, c.written, c.earlierDigest, c.locked, c.sawOtherValue, c.refused, c.original})
+	}
+	return saved
+}
+
+func saveLookups(lookups map[rowKey]lookup) (saved []savedLookup) {
+	for key, l := range lookups {
+		saved = append(saved, savedLookup{key.resource, l.query, key.fingerprint, l.row})
+	}
+	return saved
+}
+
+// Restore fills an unused Memory with a snapshot. now is the coordinator's current sequence number. The snapshot does not
+// say who has written which row, so each row counts as written by others until now.
+func (m *Memory) Restore(s Snapshot, now int64) {
+	m.horizon = s.Horizon
+	m.writers.lastUnloggedWrite = now
+	for _, n := range s.Counts {
+		m.predictor.counts.PutBounded(n[0], saveCounts{int32(n[1]), int32(n[2]), int32(n[3])}, entriesPerGeneration)
+	}
+	for _, saved := range s.Transactions {
+		t := m.getOrCreate(saved.Number)
+		m.grow(t, saved.Bytes-t.bytes)
+		t.restore(saved)
+	}
+}
+
+func (t *transaction) restore(saved savedTransaction) {
+	t.incomplete = saved.Incomplete
+	t.lookups = restoreLookups(saved.Lookups)
+	for _, name := range saved.Tables {
+		t.tables[name] = true
+	}
+	for _, r := range saved.Rows {
+		t.rows[rowKey{r.Resource, r.Fingerprint}] = &row{r.Query, r.ReadAfter, countKeys{r.AnyName, r.OwnName}, restoreColumns(r.Columns), r.Saved}
+	}
+	for _, b := range saved.Branches {
+		undo := &branchUndo{columns: map[*row][]column{}, lookups: restoreLookups(b.Lookups), accepted: b.Accepted}
+		for _, r := range b.Rows {
+			undo.columns[t.rows[rowKey{r.Resource, r.Fingerprint}]] = restoreColumns(r.Columns)
+		}
+		t.branches[b.ID] = undo
+	}
+	for _, e := range saved.SetEdits {
+		t.setEdits[e.Table] = setEdit{t.branches[e.InsertedBy], t.branches[e.RemovedBy], e.Reason}
+	}
+}
+
+func restoreColumns(saved []savedColumn) (columns []column) {
+	for _, c := range saved {
+		columns = append(columns, column{c.Name, c.Value, c.Written, c.EarlierDigest, c.Locked, c.SawOtherValue, c.Refused, c.Original})
+	}
+	return columns
+}
+
+func restoreLookups(saved []savedLookup) map[rowKey]lookup {
+	lookups := make(map[rowKey]lookup, len(saved))
+	for _, l := range saved {
+		lookups[rowKey{l.Resource, l.Fingerprint}] = lookup{l.Query, l.Row}
+	}
+	return lookups
+}
+
+// ReaderSnapshot is one transaction of a Validator, in a form that can be encoded.
+type ReaderSnapshot struct {
+	Transaction int64
+	Invalid     ext.Invalid
+	Contended   []uint64
+	Watches     []savedWatch
+}
+
+type savedWatch struct {
+	Row           storage.RowKey
+	Query         string
+	IgnoresDebits bool
+}
+
+// Snapshot copies about maxBytes of the transactions, beginning with the smallest. The others cannot commit afterwards.
+func (v *Validator) Snapshot(maxBytes int) (readers []ReaderSnapshot) {
+	smallestFirst := slices.SortedFunc(maps.Values(v.readers), func(a, b *reader) int {
+		return cmp.Or(cmp.Compare(a.bytes, b.bytes), cmp.Compare(a.transaction, b.transaction))
+	})
+	for _, r := range smallestFirst {
+		maxBytes -= transactionBytes + r.bytes
+		if maxBytes < 0 {
+			break
+		}
+		saved := ReaderSnapshot{Transaction: r.transaction, Invalid: r.invalid, Contended: r.contended}
+		for _, row := range slices.Compact(slices.Sorted(slices.Values(r.rows))) {
+			for _, w := range v.watches[row] {
+				if w.reader == r {
+					saved.Watches = append(saved.Watches, savedWatch{row, w.query, w.ignoresDebits})
+				}
+			}
+		}
+		readers = append(readers, saved)
+	}
+	return readers
+}
+
+// Restore fills an unused Validator with a snapshot.
+func (v *Validator) Restore(readers []ReaderSnapshot) {
+	for _, saved := range readers {
+		v.Begin(saved.Transaction, 0 /* retryOf */)
+		for _, w := range saved.Watches {
+			v.Read(saved.Transaction, w.Query, []storage.RowKey{w.Row}, map[storage.RowKey]bool{w.Row: w.IgnoresDebits})
+		}
+		if r := v.readers[saved.Transaction]; r != nil { // Otherwise it was evicted.
+			r.invalid = cmp.Or(r.invalid, saved.Invalid)
+			r.contended = saved.Contended
+		}
+	}
+}

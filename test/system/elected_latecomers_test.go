@@ -1,0 +1,107 @@
+//go:build linux
+
+package system
+
+import (
+	"flag"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/supported"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// lastWithoutElection is 0.6.0.
+const lastWithoutElection = "42cb6fb4"
+
+var everyRelease = flag.Bool("every-release", false, "start a node of each release beside an elected node, not only of the last")
+
+// connectSeata connects a client that serves localDatabase.
+func connectSeata(t *testing.T, address string) seataConn {
+	c := dialSeata(t, address, "shop")
+	require.True(t, c.registerTM(nil))
+	require.True(t, c.registerRM(nil))
+	return c
+}
+
+func (c seataConn) beginFor(timeout time.Duration) protocol.Global {
+	result := c.call(&protocol.GlobalBegin{Name: "order", TimeoutMillis: int32(timeout.Milliseconds())}, nil).(*protocol.GlobalBeginResult)
+	require.Equal(c.t, protocol.ResultSuccess, result.Code, result.Message)
+	return protocol.Global{XID: result.XID}
+}
+
+func (c seataConn) locks(g protocol.Global, row string) bool {
+	m := &protocol.BranchRegister{XID: g.XID, Type: protocol.TypeAT, ResourceID: localDatabase, LockKey: row}
+	return c.call(m, nil).(*protocol.BranchRegisterResult).Code == protocol.ResultSuccess
+}
+
+func (c seataConn) commitStatus(g protocol.Global) protocol.GlobalStatus {
+	return c.call(&protocol.GlobalCommit{Global: g}, nil).(*protocol.GlobalCommitResult).Status
+}
+
+// testLatecomer starts a coordinator that knows nothing of the election beside an elected node. The latecomer would accept
+// a stale save, so it must be unable to advance the transactions whose reads the elected node remembers.
+func testLatecomer(t *testing.T, node *testenv.Coordinator, start func() (address string, stop func())) {
+	ours := connectSeata(t, node.Address())
+	tracked := ours.beginFor(time.Hour)
+	require.True(t, ours.locks(tracked, "wallet:1"))
+
+	address, stop := start()
+	theirs := connectSeata(t, address)
+	require.False(t, theirs.locks(tracked, "wallet:2"))
+	// These are the statuses that Java's client does not take for a success.
+	require.Contains(t, []protocol.GlobalStatus{protocol.StatusFinished, protocol.StatusTimeoutRollbacking}, theirs.commitStatus(tracked))
+
+	// Both coordinators serve as they did without the election, and respect each other's locks.
+	awaitMetric(t, "qiao_election_prevented", 1, node)
+	ordinary := ours.beginFor(time.Hour)
+	require.False(t, theirs.locks(ordinary, "wallet:1"))
+	require.True(t, theirs.locks(ordinary, "wallet:2"))
+	require.False(t, ours.locks(tracked, "wallet:2"))
+	require.Equal(t, protocol.StatusCommitted, ours.commitStatus(tracked), "the latecomer has left it as it was")
+
+	stop()
+	awaitMetric(t, "qiao_election_active", 1, node)
+	require.Equal(t, protocol.StatusCommitted, ours.commitStatus(ordinary))
+}
+
+func TestAnOlderNodeStartsBesideAnElectedNode(t *testing.T) {
+	t.Parallel()
+	testenv.Integration(t)
+	releases, err := supported.Releases("../..")
+	require.NoError(t, err)
+	if !*everyRelease {
+		releases = []string{lastWithoutElection}
+	}
+	for _, commit := range releases {
+		t.Run(commit, func(t *testing.T) {
+			tree, err := supported.Checkout(t.Context(), "../..", commit)
+			require.NoError(t, err)
+			program := filepath.Join(t.TempDir(), "qiao")
+			out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-buildvcs=false", "-o", program, "./cmd/qiao").CombinedOutput()
+			require.NoError(t, err, "%s", out)
+
+			onEachSharedStore(t, func(t *testing.T, store []string) {
+				testLatecomer(t, startElecting(t, 1, store)[0], func() (string, func()) {
+					older := testenv.OlderQiao(t, program, store...)
+					return older.Address(), older.Stop
+				})
+			})
+		})
+	}
+}
+
+func TestJavaStartsBesideAnElectedNode(t *testing.T) {
+	t.Parallel()
+	testenv.Integration(t)
+	dsn := testenv.MariaDB(t)
+	testLatecomer(t, startElecting(t, 1, testenv.StoreFlags(t, dsn))[0], func() (string, func()) {
+		java := testenv.JavaTC(t, testenv.JavaTCOptions{Database: dsn})
+		return java.Address(), java.Kill
+	})
+}
