@@ -14,6 +14,7 @@ import (
 // These are the values of the dimensions.
 const (
 	singleLog, clusterLog, sqlStore, redisStore, seataServer = "log-1", "log-3", "SQL", "Redis", "Seata"
+	electedSQL, electedRedis                                 = "SQL-elected", "Redis-elected"
 
 	overHTTP, overGRPC, overTriple, overDubbo = "HTTP", "gRPC", "Triple", "dubbo"
 
@@ -30,7 +31,7 @@ var dimensions = []struct {
 	name   string
 	values []string
 }{
-	{"coordinator", []string{singleLog, clusterLog, sqlStore, redisStore, seataServer}},
+	{"coordinator", []string{singleLog, clusterLog, sqlStore, redisStore, electedSQL, electedRedis, seataServer}},
 	{"transport", []string{overHTTP, overGRPC, overTriple, overDubbo}},
 	{"caller", []string{inGo, inJava}},
 	{"callee", []string{inGo, inJava}},
@@ -160,7 +161,7 @@ func cover(patterns []pattern, seed uint64) (chosen []combination) {
 func TestCoverMissesOnlyTheImpossiblePairs(t *testing.T) {
 	for seed := range uint64(2) {
 		chosen := cover(eachPair(), seed)
-		require.Less(t, len(chosen), 50)
+		require.Less(t, len(chosen), 60)
 		var missing []string
 		for _, p := range eachPair() {
 			if !slices.ContainsFunc(chosen, p.matches) {

@@ -59,10 +59,10 @@
 
 # Stores
 
-- case: lists of over 500 rows and aggregates of over 100, on the embedded log, with a counter or in a read-only snapshot
+- case: lists of over 500 rows and aggregates of over 100, on the embedded log or an elected node, with a counter or in a read-only snapshot
   reason: The check is skipped because of its cost.
   where:
-    - {callee: [Go], coordinator: &embedded [log-1, log-3]}
+    - {callee: [Go], coordinator: [log-1, log-3, SQL-elected, Redis-elected]}
     - {style: [counter]}
     - {callee: [Go], style: [read-only], database: [MariaDB, MySQL, SQLite]}
   fails: [dirty-read-of-large-*]
@@ -70,7 +70,7 @@
 
 - case: on the embedded log, the value of a counter
   reason: Debits share their row, and a query does not wait for them.
-  where: [{style: [counter], coordinator: *embedded}]
+  where: [{style: [counter], coordinator: &embedded [log-1, log-3]}]
   fails: [dirty-read-of-debit]
   failure: returned 70
 
@@ -80,13 +80,19 @@
   fails: [save-after-event]
   failure: lost the reads
 
-- case: with SQL, Redis or Seata's server, a plain query, which is correct but locks its rows
+- case: with an elected node, a correct save after its crash, which is refused
+  reason: The reads are only in the active node's memory, which it hands over only when it stops as planned.
+  where: [{callee: [Go], coordinator: [SQL-elected, Redis-elected], event: [kill]}]
+  fails: [save-after-event]
+  failure: lost the reads
+
+- case: with Seata's server, or SQL or Redis without `store.elect`, a plain query, which is correct but locks its rows
   reason: These coordinators do not remember reads, so every query locks its rows.
   where: [{callee: [Go], coordinator: &locking [SQL, Redis, Seata]}]
   fails: [reader-blocks-nobody]
   failure: has locked its row
 
-- case: with SQL, Redis or Seata's server, the update of a program without Qiao, if one process loads the row and another saves it
+- case: with Seata's server, or SQL or Redis without `store.elect`, the update of a program without Qiao, if one process loads the row and another saves it
   reason: Such a program ignores the read's global lock, and only the process that has read the value remembers it.
   where: [{callee: [Go], coordinator: *locking}]
   fails: [stale-save-elsewhere-after-outside-write]
@@ -135,7 +141,7 @@
   sometimes: [write-after-commit, guarded-*, lock*, dirty-read-*, half-a-transfer, stale-*, relative-update, save-*, compare-and-set, busy-row, hermitage-*]
   failure: (?s)^refused.*global lock conflict
 
-- case: SQL, Redis or Seata's server, and calls to Java, which are refused with `ErrCannotValidate`
+- case: Seata's server, SQL or Redis without `store.elect`, and calls to Java, which are refused with `ErrCannotValidate`
   reason: These coordinators do not remember reads, and Java does not report them.
   java: A Go transaction with repeatable reads calls the service.
   where: [{caller: [Go], coordinator: *locking}, {caller: [Go], callee: [Java]}]

@@ -179,7 +179,7 @@ func hermitageByDefault() []scenario {
 		})
 	}
 	return slices.Concat(
-		hermitage("hermitage-", qiaoByDefault, pattern{}, goOnTheLog, func(r *run) actor { return r.begin() }),
+		hermitage("hermitage-", qiaoByDefault, pattern{}, goWithTrackedReads, func(r *run) actor { return r.begin() }),
 		plain("plain-committed-", "PostgreSQL, `READ COMMITTED`", postgreSQL, sql.LevelReadCommitted),
 		plain("plain-repeatable-", "PostgreSQL, `REPEATABLE READ`", postgreSQL, sql.LevelRepeatableRead),
 		plain("plain-innodb-", "InnoDB, `REPEATABLE READ`", mySQL, sql.LevelRepeatableRead))

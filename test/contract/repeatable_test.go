@@ -17,17 +17,17 @@ import (
 )
 
 var (
-	goOnTheLog = pattern{"caller": {inGo}, "callee": {inGo}, "coordinator": {singleLog, clusterLog}}
-	killedBank = pattern{"caller": {inGo}, "callee": {inGo}, "coordinator": {clusterLog}, "event": {kill}}
+	goWithTrackedReads = pattern{"caller": {inGo}, "callee": {inGo}, "coordinator": {singleLog, clusterLog, electedSQL, electedRedis}}
+	killedBank         = pattern{"caller": {inGo}, "callee": {inGo}, "coordinator": {clusterLog, electedSQL, electedRedis}, "event": {kill}}
 )
 
 var repeatableReads = guarantee{"Repeatable reads, on request", append(
-	hermitage("repeatable-", qiaoRepeatable, goCaller, goOnTheLog, func(r *run) actor { return r.beginRepeatable() }),
+	hermitage("repeatable-", qiaoRepeatable, goCaller, goWithTrackedReads, func(r *run) actor { return r.beginRepeatable() }),
 	scenario{name: "repeatable-across-event", states: isolation, only: goCaller, spansEvent: true, run: outdatedReadNeverCommits},
 	scenario{name: "repeatable-bank", states: isolation, only: killedBank, run: bankSurvivesKills}, // last, because it kills every process
 )}
 
-// repeatableCombinations makes the level run over each transport and in each style, and the bank on two kinds of database.
+// repeatableCombinations makes the level run over each transport and in each style, and the bank on each store and two kinds of database.
 func repeatableCombinations() (all []pattern) {
 	add := func(base pattern, dimension string, values ...string) {
 		for _, value := range values {
@@ -36,8 +36,9 @@ func repeatableCombinations() (all []pattern) {
 			all = append(all, p)
 		}
 	}
-	add(goOnTheLog, "transport", overHTTP, overGRPC, overTriple, overDubbo)
-	add(goOnTheLog, "style", localTx, readOnlyTx, withCounter)
+	add(goWithTrackedReads, "transport", overHTTP, overGRPC, overTriple, overDubbo)
+	add(goWithTrackedReads, "style", localTx, readOnlyTx, withCounter)
+	add(killedBank, "coordinator", clusterLog, electedSQL, electedRedis)
 	add(killedBank, "database", mariaDB, postgreSQL)
 	return all
 }

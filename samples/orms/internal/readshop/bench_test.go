@@ -26,6 +26,25 @@ var modes = []mode{
 	{name: "xa", source: datasource.XA},
 }
 
+// store is a shared store of the coordinator. The other modes use one node on the embedded log.
+type store struct {
+	name  string
+	flags func(testing.TB) []string
+}
+
+func (s store) String() string { return s.name }
+
+var stores = func() (all []store) {
+	for _, s := range []store{
+		{"MariaDB", func(t testing.TB) []string { return testenv.StoreFlags(t, testenv.MariaDB(t)) }},
+		{"PostgreSQL", func(t testing.TB) []string { return testenv.StoreFlags(t, testenv.PostgreSQL(t)) }},
+		{"Redis", func(t testing.TB) []string { return testenv.Redis(t).StoreFlags() }},
+	} {
+		all = append(all, s, store{s.name + "-elected", func(t testing.TB) []string { return append(s.flags(t), "--store-elect") }})
+	}
+	return all
+}()
+
 var (
 	workloadNames = flag.String("workload", "all", fmt.Sprint("comma-separated workloads: ", workloads))
 	modeNames     = flag.String("mode", "all", fmt.Sprint("comma-separated modes: ", modes))
@@ -35,6 +54,7 @@ var (
 	callers       = flag.Int("callers", 8, "concurrent callers")
 	payment       = flag.Duration("payment", 30*time.Millisecond, "how long a payment call takes")
 	baseline      = flag.String("baseline", "", "also run preset 2 with the programs qiao and readshop.test (go test -c) of another release, from this `directory`")
+	storeNames    = flag.String("store", "", fmt.Sprint("also run preset 2 with two coordinator nodes on each of these comma-separated stores, or on all: ", stores))
 	jsonFile      = flag.String("json", "", "also write the results as JSON to this absolute `path`")
 )
 
@@ -62,6 +82,13 @@ func BenchmarkReads(b *testing.B) {
 		b.Setenv(testenv.QiaoVariable, filepath.Join(*baseline, "qiao"))
 		older := mode{name: "baseline", preset: 2, program: filepath.Join(*baseline, "readshop.test"), coordinator: testenv.Qiao(b).Address()}
 		chosenModes = append(chosenModes, older)
+	}
+	if *storeNames != "" {
+		for _, s := range choose(b, stores, *storeNames) {
+			flags := s.flags(b)
+			nodes := testenv.Qiao(b, flags...).Address() + "," + testenv.Qiao(b, flags...).Address()
+			chosenModes = append(chosenModes, mode{name: "preset2 on " + s.name, preset: 2, coordinator: nodes})
+		}
 	}
 	var results []*result
 	for _, db := range []database{mariaDB, mySQL, postgreSQL} {

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -247,12 +248,16 @@ func (d *deployment) settle() {
 	}
 }
 
-func (d *deployment) metric(name string) float64 {
+// metric returns the sum over the coordinator's nodes.
+func (d *deployment) metric(name string) (sum float64) {
 	if d.config.Coordinator == "" {
 		return 0
 	}
-	values, err := scrape.Fetch(d.t.Context(), "http://"+d.config.Coordinator+"/metrics")
-	require.NoError(d.t, err)
-	require.Contains(d.t, values, name)
-	return values[name]
+	for node := range strings.SplitSeq(d.config.Coordinator, ",") {
+		values, err := scrape.Fetch(d.t.Context(), "http://"+node+"/metrics")
+		require.NoError(d.t, err)
+		require.Contains(d.t, values, name)
+		sum += values[name]
+	}
+	return sum
 }
