@@ -91,6 +91,20 @@ groups:
         annotations:
           summary: 'no node of the cluster leads, so nothing is decided'
           remedy: 'start nodes until more than half of them are connected'
+      - alert: QiaoNoActiveNode
+        expr: max by (namespace, job) (qiao_election_has_active + qiao_election_prevented) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: 'no node of the store is elected, so nothing is decided'
+          remedy: 'check that the store accepts writes, and read the logs of the nodes'
+      - alert: QiaoElectionPrevented
+        expr: max by (namespace, job) (qiao_election_prevented) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a coordinator without store.elect uses the store, so queries lock their rows'
+          remedy: 'qiao doctor'
       - alert: QiaoNodesNotConnected
         expr: qiao_nodes_linked < qiao_nodes
         for: 2m

@@ -7,7 +7,7 @@ image:
   pullSecrets: []    # [{name: registry}]
 
 # Servers. With the embedded log (the default store): 1, or a cluster of 3, 5 or 7; docs/kubernetes.md says how to
-# change that. With a database or Redis (config.store.mode): any number, at any time.
+# change that. With a database or Redis (config.store.mode, and config.store.elect): any number, at any time.
 replicas: 3
 
 # The server's settings, nested as in its configuration file (docs/configuration.md). The chart sets

@@ -20,6 +20,29 @@ tests:
           - exp_labels: {job: tc, kind: late-write, severity: warning}
             exp_annotations: {summary: 'transactions may not be atomic: late-write', remedy: 'qiao doctor'}
       - {eval_time: 135m, alertname: QiaoHazard, exp_alerts: []}
+  # Without an active node, the nodes still serve if another coordinator prevents the election.
+  - interval: 15s
+    input_series:
+      - {series: 'qiao_election_has_active{job="elected", instance="a"}', values: '1x200'}
+      - {series: 'qiao_election_prevented{job="elected", instance="a"}', values: '0x200'}
+      - {series: 'qiao_election_has_active{job="mixed", instance="b"}', values: '0x200'}
+      - {series: 'qiao_election_prevented{job="mixed", instance="b"}', values: '1x200'}
+      - {series: 'qiao_election_has_active{job="lost", instance="c"}', values: '0x200'}
+      - {series: 'qiao_election_prevented{job="lost", instance="c"}', values: '0x200'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QiaoNoActiveNode
+        exp_alerts:
+          - exp_labels: {job: lost, severity: critical}
+            exp_annotations:
+              summary: 'no node of the store is elected, so nothing is decided'
+              remedy: 'check that the store accepts writes, and read the logs of the nodes'
+      - {eval_time: 3m, alertname: QiaoElectionPrevented, exp_alerts: []}
+      - eval_time: 35m
+        alertname: QiaoElectionPrevented
+        exp_alerts:
+          - exp_labels: {job: mixed, severity: warning}
+            exp_annotations: {summary: 'a coordinator without store.elect uses the store, so queries lock their rows', remedy: 'qiao doctor'}
   # The Prometheus operator gives releases of one name the same job in every namespace.
   - interval: 15s
     input_series:
