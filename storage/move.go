@@ -30,6 +30,8 @@ const (
 	// NoteMove marks an unfinished copy from another store. A store with this note must not be used. The key names the
 	// source.
 	NoteMove = "move"
+	// NoteBequest holds the memory of reads that a coordinator has left for the next term. It is never copied.
+	NoteBequest = "bequest"
 	// NoteGroup records which cluster serves a transaction group: see [Group].
 	NoteGroup = "vgroup"
 	// NoteAudit records an operator's action on a transaction. The keys sort by time.

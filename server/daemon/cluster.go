@@ -93,7 +93,7 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 		if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
 			return nil, err
 		}
-		return startCoordinator(ctx, forTerm(base, t))
+		return startSuccessor(ctx, forTerm(base, t), t.(*replica.Leadership))
 	})
 	s.resign = store.Resign
 	s.nodes = func() []storage.Node {

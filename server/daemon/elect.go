@@ -25,17 +25,7 @@ func (s *coordinatorServer) joinElection(store shared.Electoral, base coordinato
 		if !active {
 			return startCoordinator(ctx, base)
 		}
-		cfg := forTerm(base, term)
-		inherited, err := term.Inherited(ctx)
-		if err != nil {
-			return nil, err
-		}
-		cfg.Inherited = inherited
-		c, err := startCoordinator(ctx, cfg)
-		if err == nil {
-			term.DiscardBequests(ctx)
-		}
-		return c, err
+		return startSuccessor(ctx, forTerm(base, term), term)
 	})
 }
 

@@ -43,3 +43,18 @@ func startCoordinator(ctx context.Context, cfg coordinator.Config) (*coordinator
 	}
 	return c, nil
 }
+
+// startSuccessor starts the coordinator of the term t with the memory that the previous term has left.
+func startSuccessor(ctx context.Context, cfg coordinator.Config, t lead.Retirer) (*coordinator.Coordinator, error) {
+	inherited, err := t.Inherited(ctx)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Inherited = inherited
+	c, err := startCoordinator(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	t.DiscardBequests(ctx)
+	return c, nil
+}

@@ -33,6 +33,7 @@ import (
 	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/history"
 	"github.com/qiao-tx/qiao/server/internal/elected"
+	"github.com/qiao-tx/qiao/server/lead"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -113,7 +114,7 @@ type coordinatorServer struct {
 	unfinishedCopyErr atomic.Pointer[error]
 
 	readiness    readiness
-	closeDecider func() // closes the decider; may be nil
+	closeDecider func(context.Context) // closes the decider; may be nil
 	// mesh holds the links to the other nodes. It is nil for a single server.
 	mesh *cluster.Mesh
 	// accounts is nil if the store cannot hold accounts.
@@ -304,18 +305,8 @@ func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, ad
 	case canElect && cfg.Elect:
 		s.joinElection(electoral, base)
 	default:
-		c, err := coordinator.New(ctx, base)
-		if err != nil {
+		if err := s.decideAlone(ctx, base); err != nil {
 			return err
-		}
-		if err := s.startWhenStoreAnswers(ctx, c); err != nil {
-			return err
-		}
-		s.decider = c
-		s.closeDecider = c.Close
-		if store, ok := s.store.(storage.Shared); ok {
-			s.forwardedHandler = c
-			s.nodes = store.Nodes
 		}
 	}
 	if s.nodes != nil {
@@ -324,6 +315,41 @@ func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, ad
 			Requests: admissionLimitedRequests{s.forwardedHandler, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
 			Dial: nodeDialer(s.certificates), ServesHTTP: cfg.HTTP.Allow != "",
 		})
+	}
+	return nil
+}
+
+// decideAlone makes one coordinator the decider for the life of the process. On the embedded log, it takes over the reads
+// from before a clean stop.
+func (s *coordinatorServer) decideAlone(ctx context.Context, cfg coordinator.Config) error {
+	var term *replica.Leadership
+	if log, embedded := s.store.(*replica.Store); embedded {
+		term = log.Leads()
+	}
+	if term != nil {
+		cfg.Inherited, _ = term.Inherited(ctx) // The log reads from memory, and cannot fail.
+	}
+	c, err := coordinator.New(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	if err := s.startWhenStoreAnswers(ctx, c); err != nil {
+		return err
+	}
+	if term != nil {
+		term.DiscardBequests(ctx)
+	}
+	s.decider = c
+	s.closeDecider = func(ctx context.Context) {
+		c.Close()
+		if term != nil && ctx.Err() == nil {
+			term.Seal()
+			lead.Retire(ctx, term, c, s.logger)
+		}
+	}
+	if store, ok := s.store.(storage.Shared); ok {
+		s.forwardedHandler = c
+		s.nodes = store.Nodes
 	}
 	return nil
 }

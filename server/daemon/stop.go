@@ -126,7 +126,7 @@ func (s *coordinatorServer) stopServing(ctx context.Context) {
 	s.cancel()
 	s.work.Wait()
 	if s.closeDecider != nil {
-		s.closeDecider()
+		s.closeDecider(ctx)
 	}
 	s.callbacks.Close()
 }

@@ -28,8 +28,13 @@ type Term interface {
 
 // Retirer is implemented by a Term that can pass its coordinator's memory on to the next term.
 type Retirer interface {
-	// Retire is called once, after the term's coordinator has been closed. c is nil if it could not be started.
-	Retire(ctx context.Context, c *coordinator.Coordinator)
+	// Inherited returns the memory that the previous term has left, or nil.
+	Inherited(ctx context.Context) ([]byte, error)
+	// DiscardBequests deletes the memory that earlier terms have left.
+	DiscardBequests(ctx context.Context)
+	// Retire is called once, after the term's coordinator has been closed. If the term has ended as planned, it stores the
+	// result of memory, which is nil if the coordinator could not be started.
+	Retire(ctx context.Context, memory func(maxBytes int) []byte) error
 }
 
 // Election gives access to the cluster's leader election.
@@ -432,8 +437,19 @@ func (r *Router) lead(ctx context.Context) {
 			r.serve(ctx, t, c)
 		}
 		if retirer, ok := t.(Retirer); ok {
-			retirer.Retire(ctx, c)
+			Retire(ctx, retirer, c, r.cfg.Logger)
 		}
+	}
+}
+
+// Retire passes the memory of c, which is closed or nil, on to the term after t.
+func Retire(ctx context.Context, t Retirer, c *coordinator.Coordinator, logger *slog.Logger) {
+	var memory func(int) []byte
+	if c != nil {
+		memory = c.Bequest
+	}
+	if err := t.Retire(ctx, memory); err != nil {
+		logger.Warn("could not hand the reads over, so the overwrites of the open transactions will fail", "error", err)
 	}
 }
 

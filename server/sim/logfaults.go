@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/memory"
 	"github.com/qiao-tx/qiao/storage/quorum"
 	"github.com/qiao-tx/qiao/storage/replica"
@@ -49,8 +50,7 @@ func (w *world) scheduleLogFaults() {
 		if leader := w.certainLeader(); leader != nil && leader.n != other && !leader.n.isSuspended() {
 			w.faults[badElection]++
 			w.logf("node %d is to lead", other.index)
-			_ = leader.raft.Transfer(other.member.id) // This fails if the other node is not a voter.
-			leader.roundAt(0)                         // Run the leader's event loop as soon as possible.
+			leader.transferTo(other.member.id)
 		}
 	})
 	w.every(w.plan.Partition, func() {
@@ -223,4 +223,45 @@ func (m *member) copyState() (*memory.Store, error) {
 		return nil, err
 	}
 	return store, nil
+}
+
+// transferTo transfers the leadership. As in replica.Store, the coordinator first leaves its reads to the next term, if
+// it can be closed in time.
+func (m *member) transferTo(id uint64) {
+	n, term, leads := m.n, m.standing.Leads, m.leads
+	if n.w.plan.ReadMemory == 0 || n.leads != leads || m.raft.CanTransfer(id) != nil {
+		_ = m.raft.Transfer(id) // This fails if the other node is not a voter.
+		m.roundAt(0)            // Run the leader's event loop as soon as possible.
+		return
+	}
+	generation := m.generation
+	// write continues with then once b is written, unless the term is over by that time.
+	write := func(b *storage.Batch, then func()) {
+		_ = leads.SubmitSealed(b, func(error) { // It fails only if the term is over.
+			n.w.after(time.Millisecond, func() {
+				n.whenResumed(func() {
+					if m.generation == generation && m.leads == leads {
+						then()
+					}
+				})
+			})
+		})
+	}
+	transfer := func() {
+		_ = m.raft.Transfer(id)
+		m.raft.StepDown(term) // in case the transfer has failed
+		m.roundAt(0)
+	}
+	leads.Seal()
+	// Coordinator.Close would wait for its writes, so let an empty one follow them.
+	write(&storage.Batch{Notes: []storage.Note{{Kind: storage.NoteBequest}}}, func() {
+		m.flushed = leads
+		c := n.coordinator
+		if !n.close() {
+			transfer()
+			return
+		}
+		n.stop()
+		write(leads.BequestBatch(c.Bequest), transfer)
+	})
 }

@@ -48,6 +48,7 @@ type member struct {
 	machine    *replica.Machine
 	standing   quorum.Standing
 	leads      *replica.Leadership // nil unless the member leads
+	flushed    *replica.Leadership // the latest sealed term whose writes are complete
 	// messages and requests wait for the next round of the event loop.
 	messages []quorum.Message
 	requests []*replica.Request
@@ -383,7 +384,9 @@ func (m *member) background(apply func()) {
 }
 
 // idle reports whether the log has no callbacks outstanding for the coordinator, and will accept no further Batch.
-func (m *member) idle() bool { return m.leads == nil && len(m.requests)+len(m.landed) == 0 }
+func (m *member) idle() bool {
+	return (m.leads == nil || m.leads == m.flushed) && len(m.requests)+len(m.landed) == 0
+}
 
 // Stands implements quorum.World. Raft calls it when the node's term, leader or
 // members change. It starts or stops the node's coordinator if the node has gained

@@ -62,6 +62,7 @@ type node struct {
 	suspendedUntil time.Duration
 
 	coordinator *coordinator.Coordinator
+	leads       *replica.Leadership // on the log, the term of the latest coordinator
 
 	// member is the node's replica of the Raft log. It is nil in worlds with a shared store.
 	member *member
@@ -102,6 +103,7 @@ func (n *node) start() {
 // lead starts a coordinator for a new term of leadership.
 func (n *node) lead(leads *replica.Leadership) {
 	n.stop()
+	n.leads = leads
 	n.startCoordinator(leads, lead.Fenced(&dispatcher{n: n, generation: n.generation}, leads))
 }
 
@@ -131,6 +133,12 @@ func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatch
 		}
 		if n.elector != nil {
 			n.elector.configure(&cfg)
+		}
+		if leads, onTheLog := store.(*replica.Leadership); onTheLog {
+			cfg.Inherited, _ = leads.Inherited(context.Background()) // It cannot fail.
+			if cfg.Inherited != nil {
+				n.w.reach("a leader inherits the reads")
+			}
 		}
 		c, err := openCoordinator(cfg)
 		switch {

@@ -77,7 +77,7 @@ func TestReceipts(t *testing.T) {
 func TestReads(t *testing.T) {
 	testOption(t, Options{Reads: true}, "a loaded row is saved", "a reader queues", "a query runs again",
 		"a stale overwrite is refused", "an overwrite is refused because the reads are lost",
-		"a repeatable read commits", "a query finds an earlier read outdated")
+		"a repeatable read commits", "a query finds an earlier read outdated", "a leader inherits the reads")
 }
 
 // The invariants hold if the nodes of a shared store elect an active node, which also checks reads.

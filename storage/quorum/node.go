@@ -291,6 +291,24 @@ func (n *Node) Compact(snapshot journal.Base) error {
 // this term even if the transfer fails.
 func (n *Node) Transfer(to uint64) error {
 	defer n.recoverRaftPanic()
+	if err := n.CanTransfer(to); err != nil {
+		return err
+	}
+	n.StepDown(n.status.Leads)
+	n.raw.TransferLeader(to)
+	return nil
+}
+
+// StepDown ends l, if it is the current leadership. This node does not lead again in that term.
+func (n *Node) StepDown(l *Leadership) {
+	if n.status.Leads == l {
+		n.endLeadership()
+		n.transferredTerm = n.status.Term
+	}
+}
+
+// CanTransfer returns the error with which Transfer would fail now, or nil.
+func (n *Node) CanTransfer(to uint64) error {
 	if n.status.Leads == nil || n.raw.BasicStatus().RaftState != raft.StateLeader {
 		return ErrNotLeader // a message since the last Turn may have ended the leadership
 	}
@@ -302,9 +320,6 @@ func (n *Node) Transfer(to uint64) error {
 		// left, and perhaps the vote of this node, which may be about to stop.
 		return ErrChanging
 	}
-	n.endLeadership()
-	n.transferredTerm = n.status.Term
-	n.raw.TransferLeader(to)
 	return nil
 }
 

@@ -111,13 +111,17 @@ func (s *Store) Resign(ctx context.Context) error {
 func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
 	s.inbox.transfers.Add(1)
 	defer s.inbox.transfers.Add(-1)
-	transfer := func(n *quorum.Node) error { return n.Transfer(to) }
-	err := s.callInLoop(ctx, transfer)
+	check := func(n *quorum.Node) error { return n.CanTransfer(to) }
+	err := s.callInLoop(ctx, check)
 	for errors.Is(err, quorum.ErrChanging) && s.pause(s.config.Cluster.ElectionTimeout/100) {
 		// a membership change finishes soon if enough nodes respond
-		err = s.callInLoop(ctx, transfer)
+		err = s.callInLoop(ctx, check)
 	}
 	if err != nil {
+		return err
+	}
+	s.awaitBequest(ctx)
+	if err := s.callInLoop(ctx, func(n *quorum.Node) error { return n.Transfer(to) }); err != nil {
 		return err
 	}
 	self := s.Identity().raftID()

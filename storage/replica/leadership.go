@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/storage"
@@ -21,12 +23,18 @@ type Leadership struct {
 	machine      *Machine
 	term         *quorum.Leadership
 	ended        chan struct{}
+	end          func() // closes ended; may be called more than once
+
+	// These fields hand the coordinator's memory over: see bequest.go.
+	awaitsRetire, sealed atomic.Bool
+	retired              chan struct{}
 }
 
 var _ storage.Queue = (*Leadership)(nil)
 
 func newLeadership(m *Machine, term *quorum.Leadership) *Leadership {
-	l := &Leadership{machine: m, term: term, ended: make(chan struct{})}
+	l := &Leadership{machine: m, term: term, ended: make(chan struct{}), retired: make(chan struct{})}
+	l.end = sync.OnceFunc(func() { close(l.ended) })
 	l.Reads = func() (storage.Store, error) { return m.state, l.Check() }
 	return l
 }
@@ -44,11 +52,16 @@ func (l *Leadership) Ended() <-chan struct{} { return l.ended }
 // Call it before sending any response or request that is based on the state in memory, unless it follows from a Batch
 // that has been applied since that state was read.
 func (l *Leadership) Check() error {
+	if l.sealed.Load() {
+		return errSealed
+	}
 	if l.term.Holds(l.machine.host.Clock()) {
 		return nil
 	}
 	return l.machine.host.Refusal()
 }
+
+var errSealed = fmt.Errorf("%w: this node is handing the leadership over; ask again", storage.ErrUnavailable)
 
 // Apply implements storage.Store.
 func (l *Leadership) Apply(ctx context.Context, b *storage.Batch) error {
@@ -60,6 +73,14 @@ func (l *Leadership) ReadsAtOnce() bool { return true }
 
 // Submit implements storage.Store.
 func (l *Leadership) Submit(b *storage.Batch, done func(error)) error {
+	if l.sealed.Load() {
+		return errSealed
+	}
+	return l.SubmitSealed(b, done)
+}
+
+// SubmitSealed is like Submit, but also works after Seal.
+func (l *Leadership) SubmitSealed(b *storage.Batch, done func(error)) error {
 	r, err := l.prepareRequest(b, done)
 	if err != nil {
 		return err
@@ -80,6 +101,8 @@ var errSlow = errors.New("the log is behind")
 // can handle.
 func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	switch m := l.machine; {
+	case l.sealed.Load():
+		return errSealed
 	case !l.term.Holds(time.Duration(m.roundStart.Load())):
 		// This check uses the start time of the Raft loop's last round instead of
 		// reading the clock. That is recent enough: if b is lost, the Batches that

@@ -203,7 +203,7 @@ func (m *Machine) Follow(status quorum.Standing) {
 	m.awaitApplied()
 	if current := m.leadership.Load(); current != nil && current.term != status.Leads {
 		m.leadership.Store(nil)
-		close(current.ended)
+		current.end()
 		cause := m.host.Err()
 		if cause == nil {
 			cause = storage.ErrLeadLost

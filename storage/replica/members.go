@@ -33,7 +33,7 @@ func (s *Store) watchMembers() {
 		v := s.currentView()
 		s.hasLeader.Store(s.hearsLeader())
 		s.links.Follow(s.contacts(&v), s.config.Cluster.Members)
-		if leadership := s.leadership.Load(); leadership != nil {
+		if leadership := s.leadership.Load(); leadership != nil && !s.stepDownIfSealed(leadership) {
 			if err := s.reconcile(leadership); err != nil {
 				s.config.Logger.Debug("the members of the cluster cannot be changed now", "reason", err)
 			}

@@ -340,7 +340,7 @@ func (s *Store) Err() error {
 func (s *Store) Lead(ctx context.Context) (leadership *Leadership, err error) {
 	err = s.await(ctx, func(status *clusterStatus) bool {
 		leadership = s.leadership.Load()
-		return leadership != nil && (s.links == nil || status.view.membersRecorded)
+		return leadership != nil && !leadership.sealed.Load() && (s.links == nil || status.view.membersRecorded)
 	})
 	if err != nil {
 		return nil, err

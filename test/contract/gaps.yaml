@@ -70,19 +70,13 @@
 
 - case: on the embedded log, the value of a counter
   reason: Debits share their row, and a query does not wait for them.
-  where: [{style: [counter], coordinator: &embedded [log-1, log-3]}]
+  where: [{style: [counter], coordinator: [log-1, log-3]}]
   fails: [dirty-read-of-debit]
   failure: returned 70
 
-- case: on the embedded log, a correct save after a restart of the coordinator, which is refused
-  reason: The reads are only in the leader's memory. Without them it refuses every overwrite, even after a planned restart.
-  where: [{callee: [Go], coordinator: *embedded, event: [rolling-restart]}, {callee: [Go], coordinator: *embedded, event: [kill]}]
-  fails: [save-after-event]
-  failure: lost the reads
-
-- case: with an elected node, a correct save after its crash, which is refused
-  reason: The reads are only in the active node's memory, which it hands over only when it stops as planned.
-  where: [{callee: [Go], coordinator: [SQL-elected, Redis-elected], event: [kill]}]
+- case: a correct save after a crash of the leader or the active node, which is refused
+  reason: The reads are only in that node's memory, which it hands over only when it stops as planned.
+  where: [{callee: [Go], coordinator: [log-1, log-3, SQL-elected, Redis-elected], event: [kill]}]
   fails: [save-after-event]
   failure: lost the reads
 

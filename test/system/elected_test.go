@@ -3,7 +3,6 @@
 package system
 
 import (
-	"context"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -59,23 +58,7 @@ func TestRestartsOfElectingNodesFailNoOrder(t *testing.T) {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			onEachSharedStore(t, func(t *testing.T, store []string) {
 				nodes := startElecting(t, count, store)
-				w := openWallets(t, nodes...)
-				d := w.startDeposits(0, 0, 0, 1, 2)
-				d.takeFailures() // The callers of wallet 0 have learned to take turns.
-				fresh, freshRepeatable, stale := w.pausedDeposit(qiao.Options{}, 7), w.pausedDeposit(repeatable, 8), w.pausedDeposit(qiao.Options{}, 9)
-				w.mustDeposit(9)
-
-				for range 2 {
-					restartInTurn(t, nodes, d.goOn)
-				}
-				require.NoError(t, fresh())
-				require.NoError(t, freshRepeatable())
-				require.ErrorContains(t, stale(), "has changed since")
-				require.Empty(t, d.takeFailures())
-				d.committed[7].Add(1)
-				d.committed[8].Add(1)
-				d.committed[9].Add(1)
-				d.requireExactBooks()
+				failsNoOrder(t, nodes, func(after func()) { restartInTurn(t, nodes, after) })
 			})
 		})
 	}
@@ -154,14 +137,7 @@ func TestAStoreChangesOverAndBackUnderLoad(t *testing.T) {
 		require.NoError(t, locking())
 		require.Empty(t, d.takeFailures())
 
-		// The client asks only every few seconds whether reads are tracked.
-		tracker := w.app.Client().RM().(interface {
-			TracksReads(context.Context) (bool, error)
-		})
-		require.Eventually(t, func() bool {
-			tracks, err := tracker.TracksReads(t.Context())
-			return err == nil && tracks
-		}, patience, 100*time.Millisecond)
+		w.awaitTrackedReads()
 		stale := w.pausedDeposit(qiao.Options{}, 9)
 		w.mustDeposit(9)
 		restartInTurn(t, nodes, d.goOn, elect+"=false")

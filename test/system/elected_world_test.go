@@ -98,6 +98,17 @@ func openWallets(t *testing.T, nodes ...*testenv.Coordinator) *wallets {
 	return &wallets{t, app, db}
 }
 
+// awaitTrackedReads waits until the service's queries take no locks. Its client asks only every few seconds.
+func (w *wallets) awaitTrackedReads() {
+	tracker := w.app.Client().RM().(interface {
+		TracksReads(context.Context) (bool, error)
+	})
+	require.Eventually(w.t, func() bool {
+		tracks, err := tracker.TracksReads(w.t.Context())
+		return err == nil && tracks
+	}, patience, 100*time.Millisecond)
+}
+
 func (w *wallets) load(ctx context.Context, id int) (balance int, err error) {
 	err = w.db.QueryRowContext(ctx, "SELECT balance FROM wallet WHERE id = ?", id).Scan(&balance)
 	return balance, err

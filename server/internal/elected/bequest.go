@@ -6,39 +6,33 @@ import (
 	"fmt"
 
 	"github.com/qiao-tx/qiao/internal/election"
-	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/storage"
 )
 
 // At a planned change, a term leaves its coordinator's memory in a note, and only then releases the record. The note's
 // key names the term, so only the direct successor uses it, and only once.
 
-const (
-	bequestKind = "bequest"
-	// maxBequestBytes keeps the encoded note below the smallest packet that the SQL store accepts.
-	maxBequestBytes = 700 << 10
-)
+// maxBequestBytes keeps the encoded note below the smallest packet that the SQL store accepts.
+const maxBequestBytes = 700 << 10
 
 func bequestKey(t election.Term) string { return fmt.Sprintf("%d-%d", t.Epoch, t.Token) }
 
-// Retire implements lead.Retirer. If the node is leaving, it stores the memory of c for the next term.
-func (t *Term) Retire(ctx context.Context, c *coordinator.Coordinator) {
+// Retire implements lead.Retirer. If the node is leaving, it stores the memory for the next term.
+func (t *Term) Retire(ctx context.Context, memory func(maxBytes int) []byte) error {
 	defer close(t.retired)
 	t.e.mu.Lock()
 	leaving := t.over && t.e.term == t
 	t.e.mu.Unlock()
-	if !leaving || c == nil {
-		return
+	if !leaving || memory == nil {
+		return nil
 	}
-	note := storage.Note{Kind: bequestKind, Key: bequestKey(t.id), Value: base64.StdEncoding.EncodeToString(c.Bequest(maxBequestBytes))}
-	if err := t.PutNote(ctx, note); err != nil {
-		t.e.logger.Warn("could not hand the reads over, so the overwrites of the open transactions will fail", "error", err)
-	}
+	note := storage.Note{Kind: storage.NoteBequest, Key: bequestKey(t.id), Value: base64.StdEncoding.EncodeToString(memory(maxBequestBytes))}
+	return t.PutNote(ctx, note)
 }
 
 // Inherited returns the memory that the predecessor has left, or nil.
 func (t *Term) Inherited(ctx context.Context) ([]byte, error) {
-	notes, err := t.Notes(ctx, bequestKind)
+	notes, err := t.Notes(ctx, storage.NoteBequest)
 	if err != nil {
 		return nil, fmt.Errorf("read the memory of the last active node: %w", err)
 	}
@@ -54,7 +48,7 @@ func (t *Term) Inherited(ctx context.Context) ([]byte, error) {
 // DiscardBequests deletes the notes of earlier terms. Call it once the coordinator has started. After an error, the next
 // term deletes them.
 func (t *Term) DiscardBequests(ctx context.Context) {
-	notes, _ := t.Notes(ctx, bequestKind)
+	notes, _ := t.Notes(ctx, storage.NoteBequest)
 	for _, n := range notes {
 		if t.Check() == nil { // Otherwise the note may be a later term's.
 			_ = t.PutNote(ctx, storage.Note{Kind: n.Kind, Key: n.Key})

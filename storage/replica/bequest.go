@@ -1,0 +1,88 @@
+package replica
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/quorum"
+	"github.com/qiao-tx/qiao/storage/shared"
+)
+
+// At a planned change of leader, and at a standalone node's clean stop, the coordinator leaves its memory of reads in a
+// note. Its key is the term, and only the next term looks for it. A term has at most one leader, so no other coordinator
+// can have served in between. Copies of the store and restored backups leave the note out.
+
+// maxBequestBytes is small enough for one entry of the usual size.
+const maxBequestBytes = 700 << 10
+
+func bequestKey(term uint64) string { return strconv.FormatUint(term, 10) }
+
+// Inherited returns the memory that the leader of the previous term has left, or nil. A caller must also call Retire,
+// because a transfer of the leadership then waits for that.
+func (l *Leadership) Inherited(context.Context) ([]byte, error) {
+	l.awaitsRetire.Store(true)
+	if memory := l.machine.state.Note(storage.NoteBequest, bequestKey(l.Term()-1)); memory != "" {
+		return []byte(memory), nil
+	}
+	return nil, nil
+}
+
+// DiscardBequests starts to delete the notes of earlier terms. After an error, the next term deletes them.
+func (l *Leadership) DiscardBequests(ctx context.Context) {
+	notes, _ := l.Notes(ctx, storage.NoteBequest)
+	for _, n := range notes {
+		_ = l.Submit(&storage.Batch{Notes: []storage.Note{{Kind: n.Kind, Key: n.Key}}}, func(error) {})
+	}
+}
+
+// Seal ends the leadership for its users, while the node remains the leader in order to write its bequest.
+func (l *Leadership) Seal() {
+	l.sealed.Store(true)
+	l.end()
+}
+
+// Retire stores the result of memory for the next term, if the leadership was sealed. Call it once, after the coordinator
+// has been closed. memory is nil if there was no coordinator.
+func (l *Leadership) Retire(ctx context.Context, memory func(maxBytes int) []byte) error {
+	defer close(l.retired)
+	if !l.sealed.Load() || memory == nil {
+		return nil
+	}
+	return shared.Apply(ctx, l.BequestBatch(memory), l.SubmitSealed)
+}
+
+// BequestBatch returns the write that Retire waits for.
+func (l *Leadership) BequestBatch(memory func(maxBytes int) []byte) *storage.Batch {
+	return &storage.Batch{Notes: []storage.Note{{Kind: storage.NoteBequest, Key: bequestKey(l.Term()), Value: string(memory(maxBequestBytes))}}}
+}
+
+// awaitBequest seals the current leadership, and waits until its coordinator has retired. If that takes too long, the
+// transfer goes ahead, and the open transactions lose their reads.
+func (s *Store) awaitBequest(ctx context.Context) {
+	l := s.leadership.Load()
+	if l == nil || !l.awaitsRetire.Load() {
+		return
+	}
+	l.Seal()
+	ctx, cancel := context.WithTimeout(ctx, s.config.Cluster.ElectionTimeout/2)
+	defer cancel()
+	select {
+	case <-l.retired:
+	case <-ctx.Done():
+	}
+}
+
+// stepDownIfSealed ends a term whose transfer has failed after the seal, because a sealed leader serves nobody.
+func (s *Store) stepDownIfSealed(l *Leadership) (sealed bool) {
+	if !l.sealed.Load() {
+		return false
+	}
+	if s.inbox.transfers.Load() == 0 {
+		_ = s.callInLoop(context.Background(), func(n *quorum.Node) error { // It fails only if the store has stopped.
+			n.StepDown(l.term)
+			return nil
+		})
+	}
+	return true
+}
