@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -104,4 +105,86 @@ func (c mutedConn) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	return c.Conn.Write(p)
+}
+
+// slowConn reads nothing until a given time, and delays each write.
+type slowConn struct {
+	net.Conn
+	readsFrom *atomic.Pointer[time.Time]
+	delay     time.Duration
+}
+
+func (c slowConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if from := c.readsFrom.Load(); from != nil {
+		time.Sleep(time.Until(*from))
+	}
+	return n, err
+}
+
+func (c slowConn) Write(p []byte) (int, error) {
+	time.Sleep(c.delay)
+	return c.Conn.Write(p)
+}
+
+// Neither registration has a request key, so each fails if its connection is cut.
+func TestAClientKeepsAConnectionThatIsOnlySlow(t *testing.T) {
+	for name, test := range map[string]struct {
+		data         string
+		allConnsWait bool
+	}{
+		"the node pauses":              {allConnsWait: true},
+		"a large request is under way": {data: strings.Repeat("x", 40_000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var readsFrom atomic.Pointer[time.Time]
+				var connections atomic.Int64
+				tc := reserveTC(t)
+				tc.wrap = func(nc net.Conn) net.Conn {
+					if connections.Add(1) == 1 {
+						return slowConn{nc, &readsFrom, time.Millisecond} // A second connection answers first.
+					}
+					if test.allConnsWait {
+						return slowConn{nc, &readsFrom, 0}
+					}
+					return nc
+				}
+				tc.start()
+				c := open(t, client.Config{}, tc)
+				awaitInUse(t, c, tc)
+
+				later := time.Now().Add(3500 * time.Millisecond)
+				readsFrom.Store(&later)
+				_, err := c.RM().RegisterBranch(t.Context(), rm.Registration{XID: xid.New(tc.address, 7), Type: protocol.TypeTCC, ApplicationData: test.data})
+				require.NoError(t, err)
+				time.Sleep(time.Second) // in the bubble's time
+				assert.Len(t, requests[*protocol.RegisterTM](tc), 1)
+			})
+		})
+	}
+}
+
+func TestAClientReconnectsOverASlowLinkAfterSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var muted atomic.Bool
+		var connections atomic.Int64
+		tc := reserveTC(t)
+		tc.wrap = func(nc net.Conn) net.Conn {
+			nc = slowConn{nc, new(atomic.Pointer[time.Time]), 800 * time.Millisecond}
+			if connections.Add(1) == 1 {
+				return mutedConn{nc, &muted}
+			}
+			return nc
+		}
+		tc.start()
+		c := open(t, client.Config{}, tc)
+		awaitInUse(t, c, tc)
+
+		muted.Store(true)
+		began := time.Now()
+		_, err := c.RM().RegisterBranch(t.Context(), rm.Registration{XID: xid.New(tc.address, 7), Type: protocol.TypeTCC, RequestKey: "once"})
+		require.NoError(t, err)
+		assert.Less(t, time.Since(began), 8*time.Second)
+	})
 }

@@ -202,7 +202,7 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 // runConnection runs one connection to a node. It connects, registers the application, and keeps the link in the pool
 // until the connection breaks or ctx ends. established is true if the link was added to the pool.
 func (c *Client) runConnection(ctx context.Context, d *dialer) (established bool, err error) {
-	address := d.address
+	address, began := d.address, time.Now()
 	nc, err := d.next(ctx)
 	if err != nil {
 		return false, dialError{err}
@@ -229,6 +229,7 @@ func (c *Client) runConnection(ctx context.Context, d *dialer) (established bool
 		return false, fmt.Errorf("register with the coordinator at %s: %w", address, err)
 	}
 
+	d.setup = time.Since(began)
 	c.log.Info("connected to the coordinator", "address", address, "qiao", l.isQiao())
 	err = d.watch(ctx, l)
 	c.pool.remove(l, fmt.Errorf("%s: %w", address, err))

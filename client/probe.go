@@ -16,9 +16,12 @@ import (
 // accepts connections. So the client uses a second connection only after it has answered a heartbeat.
 
 const (
-	// probeTimeout is how long a second connection has to answer.
+	// probeTimeout is how long a second connection has to answer, unless the link is slow.
 	probeTimeout = 750 * time.Millisecond
 	probePause   = 50 * time.Millisecond
+	// thawGrace is how long the first connection may stay silent after the second has answered. A node that has only paused
+	// answers both, but a connection notices that only at its next tick.
+	thawGrace = 450 * time.Millisecond
 )
 
 // dialer opens the successive connections to one address. Only the goroutine of keepConnected uses it.
@@ -29,6 +32,8 @@ type dialer struct {
 	probed net.Conn
 	// silentAt is when a connection was last given up because of its silence.
 	silentAt time.Time
+	// setup is how long the latest connection took to dial and register.
+	setup time.Duration
 }
 
 // recentlySilent reports whether the address probably still leads to a frozen node.
@@ -54,7 +59,7 @@ func (d *dialer) close() {
 
 // probe opens a connection, and returns it if it answers a heartbeat in time.
 func (d *dialer) probe(ctx context.Context) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, max(probeTimeout, 2*d.setup))
 	defer cancel()
 	nc, err := d.c.dial(ctx, d.address)
 	if err != nil {
@@ -88,19 +93,28 @@ func (d *dialer) watch(ctx context.Context, l *link) error {
 			return ErrClosed
 		case <-l.conn.Silent():
 		}
-		// A request that is slow to send looks like silence too. The next connection gives it until readIdle.
-		if hasAlternative, _ := d.c.pool.hasAlternative(l); !hasAlternative && l.unresponsive() && !d.recentlySilent() {
-			nc, err := d.probe(ctx)
-			switch {
-			case err != nil:
-			case l.unresponsive():
-				d.probed = nc
-				d.silentAt = time.Now()
-				return errUnresponsive
-			default: // The node was only busy.
-				_ = nc.Close()
-			}
+		if hasAlternative, _ := d.c.pool.hasAlternative(l); !hasAlternative && d.replaces(ctx, l) {
+			return errUnresponsive
 		}
 		sleepUnless(ctx, probePause, l.conn.Done())
 	}
+}
+
+// replaces reports whether a second connection answers while l stays silent. It leaves that connection in d.probed.
+func (d *dialer) replaces(ctx context.Context, l *link) bool {
+	if !l.unresponsive() || l.conn.MayBeSending() || d.recentlySilent() {
+		return false
+	}
+	nc, err := d.probe(ctx)
+	if err != nil {
+		return false
+	}
+	sleepUnless(ctx, thawGrace, l.conn.Done())
+	if !l.unresponsive() || ctx.Err() != nil {
+		_ = nc.Close()
+		return false
+	}
+	d.probed = nc
+	d.silentAt = time.Now()
+	return true
 }

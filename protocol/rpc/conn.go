@@ -109,6 +109,8 @@ type Conn struct {
 	// unheard holds the result of Unheard, and readIdleLimit the limit set by LimitReadIdle, both as time.Duration
 	// values.
 	unheard, readIdleLimit atomic.Int64
+	// largeFrameAt is when a frame of at least largeFrame bytes was last queued. mu guards it.
+	largeFrameAt time.Time
 }
 
 // New takes ownership of nc, and starts the connection's goroutines. The caller must eventually call Close. If nc has a

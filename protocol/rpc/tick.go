@@ -98,6 +98,17 @@ func (c *Conn) checkLiveness(heard bool, unanswered time.Duration) {
 // channel.
 func (c *Conn) Silent() <-chan struct{} { return c.silence.Load().begun }
 
+// largeFrame is the size from which a frame may take seconds to cross a slow link.
+const largeFrame = 8 << 10
+
+// MayBeSending reports whether a large frame was queued within Options.ReadIdle. The peer may then be silent only because
+// that frame is still on its way.
+func (c *Conn) MayBeSending() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(c.largeFrameAt) < c.options.ReadIdle
+}
+
 // Unheard returns the time since anything was last received, excluding time during which this process was stalled.
 func (c *Conn) Unheard() time.Duration { return time.Duration(c.unheard.Load()) }
 

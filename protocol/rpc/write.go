@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/codec"
@@ -85,6 +86,9 @@ func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) er
 		return fmt.Errorf("%w: %d, at most %d are allowed", ErrOverloaded, unwritten, c.options.QueueBytes)
 	}
 	c.queue.buf = buf
+	if len(buf)-start >= largeFrame {
+		c.largeFrameAt = time.Now()
+	}
 	if start == 0 { // otherwise, the sender of an earlier frame has already woken the writer
 		select {
 		case c.wake <- struct{}{}:

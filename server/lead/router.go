@@ -154,14 +154,7 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	stage := r.stage.Load()
 	_, isBegin := m.(*protocol.GlobalBegin)
 	if stage == stageRefusing && !isKeepAlive(m, head) || isBegin && r.refusesBegins.Load() {
-		refuse := func() {
-			reply(coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), leavingHead(from))
-		}
-		if from.Qiao && !isBegin { // Without another node, the client repeats such a request here, with no pause of its own.
-			time.AfterFunc(r.cfg.RetryEvery, refuse)
-		} else {
-			refuse()
-		}
+		r.sendAway(from, m, coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), reply)
 		return true
 	}
 	r.pending[stage].Add(1)
@@ -170,13 +163,18 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	return true
 }
 
-// leavingHead returns the head map that makes a Qiao client repeat its request on another connection, even if it must
-// wait for one. It returns nil for other clients.
-func leavingHead(from coordinator.Caller) map[string]string {
-	if !from.Qiao {
-		return nil
+// sendAway answers m with a stopping node's refusal. A Qiao client is told to repeat the request on another connection,
+// even if it must wait for one.
+func (r *Router) sendAway(from coordinator.Caller, m, refusal protocol.Message, reply coordinator.Replier) {
+	_, isBegin := m.(*protocol.GlobalBegin)
+	switch {
+	case !from.Qiao:
+		reply(refusal, nil)
+	case isBegin:
+		reply(refusal, ext.Failure{Leaving: true}.Head())
+	default: // Without another node, the client repeats such a request here, with no pause of its own.
+		time.AfterFunc(r.cfg.RetryEvery, func() { reply(refusal, ext.Failure{Leaving: true}.Head()) })
 	}
-	return ext.Failure{Leaving: true}.Head()
 }
 
 // isKeepAlive reports whether m is a keep-alive, by which a transaction's initiator
@@ -362,11 +360,12 @@ func (r *Router) giveUp(q *request) {
 		why = "this may have been carried out, and the answer was lost; ask again"
 		makeResponse = coordinator.Failed
 	}
-	head := q.unknownOutcomeHead()
+	response := makeResponse(q.m, fmt.Sprintf("%s: %v", why, q.waitReason))
 	if !q.outcomeUnknown && r.stage.Load() != stageServing {
-		head = leavingHead(q.from)
+		r.sendAway(q.from, q.m, response, func(m protocol.Message, head map[string]string) { r.finish(q, m, head) })
+		return
 	}
-	r.finish(q, makeResponse(q.m, fmt.Sprintf("%s: %v", why, q.waitReason)), head)
+	r.finish(q, response, q.unknownOutcomeHead())
 }
 
 // unknownOutcomeHead returns the head map that informs a Qiao client that its request may have been carried out. It

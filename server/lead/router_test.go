@@ -747,3 +747,14 @@ func TestOrdersAreFenced(t *testing.T) {
 	Fenced(nobody{}, over).Send("", "", txn.SameApplication, nil, 0, take)
 	require.ErrorIs(t, got, errOver)
 }
+
+// A client without another node repeats such a request at once, so the refusal itself must take a moment.
+func TestAStoppingNodeWithoutALeaderSlowsItsClientsDown(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.stage.Store(stageDraining)
+		began, told := time.Now(), make(chan map[string]string, 1)
+		w.Handle(coordinator.Caller{Qiao: true}, &protocol.BranchRegister{}, nil, func(_ protocol.Message, head map[string]string) { told <- head })
+		require.NotEmpty(t, (<-told)[protocol.HeadLeaving])
+		require.NotZero(t, time.Since(began))
+	})
+}

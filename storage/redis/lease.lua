@@ -2,7 +2,7 @@
 -- KEYS[1] key of the lease; ARGV 1 take, keep, leave, or part: leave unless nobody else is
 -- there, 2 key of the holders, 3 worker, 4 token, 5 address, 6 milliseconds, 7 key of the
 -- ids, 8 the latest sequence used, 9 key of the ends, 10 '1' where Redis evicts what has a
--- time to live: then a lease has none, and nodes.lua ends it at the moment in 9.
+-- time to live: then a lease has none, and nodes.lua ends it at the moment in 9, 11 key of the election.
 -- Answers 0 when another has it, 1 when it is this node's, 2 when it was gone and is
 -- this node's again, 3 when it stays as nobody else is there. A lease that ended may be taken up as long as nobody has had the
 -- worker id since; who gives it back leaves "left" as its holder, and a holder that is
@@ -38,6 +38,10 @@ if ARGV[1] == 'take' and ARGV[5] ~= '' then
       redis.call('HSET', ARGV[2], holders[i], left(token))
     end
   end
+end
+if ARGV[1] == 'take' and left(ARGV[4]) == 'gone' and last and last ~= 'gone' and left(string.match(last, '^%S*')) == 'left' then
+  -- The entry that is replaced here shows that an outsider has been there.
+  redis.call('HINCRBY', ARGV[11], 'outside', 1)
 end
 local now = ARGV[10] == '1' and clock()
 if now then

@@ -92,7 +92,7 @@ func (n *node) runLeaseScript(ctx context.Context, operation string, worker int)
 	k := n.store.keys
 	runID := n.store.server.runID()
 	reply, err := n.store.server.eval(ctx, leaseScript, k.lease(worker), operation, k.workers(), strconv.Itoa(worker), n.token, n.store.cfg.Node,
-		strconv.FormatInt(n.store.cfg.Lease.Milliseconds(), 10), k.ids(), latestText(latest), k.leaseExpiries(), n.leaseWithoutTTL)
+		strconv.FormatInt(n.store.cfg.Lease.Milliseconds(), 10), k.ids(), latestText(latest), k.leaseExpiries(), n.leaseWithoutTTL, k.election())
 	if err != nil {
 		return 0, err
 	}

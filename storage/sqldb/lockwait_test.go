@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/slowdb"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -177,4 +178,23 @@ func TestAFrozenWriterDoesNotStopAnotherNode(t *testing.T) {
 		close(thaw)
 		require.ErrorIs(t, <-result, storage.ErrMoved)
 	})
+}
+
+// Over a link whose round trip exceeds the idle limit, each group would look like that of a frozen node.
+func TestASlowLinkDoesNotLookFrozen(t *testing.T) {
+	on(t, func(t *testing.T, cfg Config) {
+		open(t, cfg) // A lone node sets no limit.
+		var relay *slowdb.Relay
+		relay, cfg.DSN = slowdb.Start(t, map[string]string{"mariadb": "mysql", "postgresql": "pgx"}[cfg.Type], cfg.DSN)
+		cfg.Timeout = 10 * time.Second
+		s := open(t, cfg)
+		state := begin(t, s, 100, "t:1")
+
+		relay.SetDelay(1200 * time.Millisecond)
+		defer relay.SetDelay(0)
+		require.NoError(t, s.node.renew(t.Context()))
+		before := s.attempts.Load()
+		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: state.Revision, UnlockAll: true}))
+		require.EqualValues(t, 1, s.attempts.Load()-before)
+	}, "MariaDB", "PostgreSQL")
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sleep"
@@ -32,6 +33,8 @@ type node struct {
 	java    *javaTracker
 	// renewing is held while the lease is renewed or the worker id is changed.
 	renewing sync.Mutex
+	// slowLink is true if the latest renewal has taken more than half of the writer's idle limit.
+	slowLink atomic.Bool
 
 	mu sync.Mutex
 	// until is when the lease expires, by this process's clock. It is measured from before the renewal was sent, so it
@@ -150,7 +153,14 @@ func (n *node) renew(ctx context.Context) error {
 		return errors.Join(ErrLeaseLost, err)
 	}
 	n.renewed(sentAt)
+	n.slowLink.Store(time.Since(sentAt) > n.s.timeout/idleShare/2)
 	return nil
+}
+
+// limitsIdleTime reports whether a group needs transaction.endIfFrozen. A lone node blocks nobody, and over a slow link
+// the database would take the wait for each next statement for a freeze.
+func (n *node) limitsIdleTime() bool {
+	return !n.slowLink.Load() && (len(n.Nodes()) > 1 || n.java.present())
 }
 
 // rejoin leases a worker id again after this node's row was deleted or taken over. It returns ErrLeaseLost if another

@@ -201,7 +201,8 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 		return false, err
 	}
 	defer tx.close()
-	if !g.uncached { // A retry gets the session's long limit, in case this group is only slow to decide.
+	// A retry gets the session's long limit, in case this group is only slow to decide.
+	if !g.uncached && s.node.limitsIdleTime() {
 		tx.endIfFrozen(s.timeout)
 	}
 

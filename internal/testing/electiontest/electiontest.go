@@ -183,6 +183,14 @@ func (s *suite) outsiderEndsTheTerm(t *testing.T) {
 		require.NoError(t, outsider.Close())
 		s.requireFenced(t, s.a, held)
 	}
+
+	held = s.takeOver(t, s.a)
+	outsider = s.open(t, false /* elects */)
+	require.NoError(t, outsider.Apply(t.Context(), s.begin()))
+	require.NoError(t, outsider.Close())
+	successor := s.open(t, true /* elects */) // It gets the outsider's worker id.
+	s.requireFenced(t, s.a, held)
+	require.NoError(t, successor.Close())
 }
 
 func (s *suite) standbyComesAndGoes(t *testing.T) {

@@ -42,6 +42,8 @@ type Elector struct {
 	term       *Term
 	sharedTerm *SharedTerm
 	leader     string
+	// left is true once Leave has resigned.
+	left bool
 	// changed is closed and replaced when term, sharedTerm or leader changes, and when a release has been answered.
 	changed chan struct{}
 }
@@ -95,6 +97,10 @@ func (e *Elector) exchange(ctx context.Context) (pause time.Duration, _ error) {
 	}
 	wasReleasing := e.node.Releasing()
 	pause = e.node.Answered(e.now(), view)
+	if e.left && e.node.Standing().Active() { // A takeover was under way when the node left.
+		e.node.Resign()
+		pause = 0
+	}
 	if view.Admits(e.node.Standing().Term) {
 		e.held = view.Record
 	}
@@ -234,6 +240,7 @@ func (e *Elector) Leave(ctx context.Context) error {
 	}
 
 	e.mu.Lock()
+	e.left = true
 	e.node.Resign()
 	e.follow()
 	e.mu.Unlock()
