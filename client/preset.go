@@ -65,7 +65,7 @@ const (
 	LockedReads = preset.LockedReads
 	// CommittedReads makes a query under AT wait for the transactions that have changed its rows, without locking the rows.
 	// If the transaction later overwrites a value that has changed since the query, that write fails with
-	// tm.ErrLockConflict. It needs a coordinator on the embedded log, and acts as LockedReads with any other.
+	// tm.ErrLockConflict. It needs a coordinator on the embedded log or with store.elect, and acts as LockedReads with any other.
 	CommittedReads = preset.CommittedReads
 	// DecidedAnswers fails an AT statement with tm.ErrLockConflict if its result would otherwise depend on a row that
 	// is locked by a transaction that may still roll back.

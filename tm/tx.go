@@ -125,7 +125,7 @@ type Options struct {
 	// Go service. Otherwise it fails with ErrLockConflict, so set Retries too. New rows that match a query's condition
 	// (phantoms) are not noticed.
 	//
-	// The level needs preset 2 and a coordinator on its embedded log, and implies Config.Checked. Whatever cannot be
+	// The level needs preset 2 and a coordinator on its embedded log or with store.elect, and implies Config.Checked. Whatever cannot be
 	// validated fails with ErrCannotValidate. See docs/repeatable-read.md.
 	RepeatableRead bool
 }

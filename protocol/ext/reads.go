@@ -301,7 +301,7 @@ func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 	case e.Reason != "":
 		return e.Reason
 	case e.Query == "":
-		return "the coordinator has lost the reads of this transaction, because of a restart, a change of leader or their number, " +
+		return "the coordinator has lost the reads of this transaction, because of a restart, a change of leader or a lack of memory, " +
 			"so it cannot prove that overwriting " + row + " loses no update" + remedy
 	case e.Column == "":
 		return fmt.Sprintf("%s was inserted after this transaction had looked for it with [%s], and overwriting it would lose that insert", row, e.Query) + remedy
@@ -318,4 +318,4 @@ func ParseStaleWrite(h Head) StaleWrite {
 
 // ReadLockAdvice is added to the report of a conflict or a contended row if the row's lock was taken by a query.
 const ReadLockAdvice = "a read holds this row: if no write depends on that query, run it with datasource.AllowDirty, " +
-	"or use preset 2 with a coordinator on the embedded log"
+	"or use preset 2 with a coordinator on the embedded log or with store.elect"

@@ -256,6 +256,9 @@ type remoteRoute struct {
 	head  map[string]string
 }
 
+// Silent reports whether the other node has missed a heartbeat. The registry then prefers another route.
+func (route *remoteRoute) Silent() bool { return route.guest.conn.Unheard() > heartbeatInterval*3/2 }
+
 // Go implements peers.Carrier.
 func (route *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	g := route.guest

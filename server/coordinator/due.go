@@ -166,6 +166,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	// A lock wait can end only at a poll. Add half a poll interval, so that waits
 	// end at their deadline on average, instead of always after it.
 	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2)
+	c.releaseOrphans(now)
 	c.rollBackAbandoned()
 	c.logConditions()
 	c.failing.sweep(now)
@@ -231,7 +232,18 @@ func (c *Coordinator) tick(xid string, forced bool) {
 		if err != nil && !errors.Is(err, storage.ErrDamaged) {
 			c.logStoreFailure("a transaction that is due could not be continued; trying again", err, "xid", xid)
 		}
+		if forced {
+			c.continueAfterOutage(xid, err)
+		}
 	})
+}
+
+// continueAfterOutage forces a Tick if the store was unable to record a step of phase two. The transaction would
+// otherwise keep its locks until its round times out.
+func (c *Coordinator) continueAfterOutage(xid string, err error) {
+	if errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown) {
+		c.forceTicks([]string{xid})
+	}
 }
 
 // expireWaiters makes the next Poll send the current status to the clients that wait for the first round of phase two.

@@ -40,6 +40,8 @@ type lockRequest struct {
 	// that a query has taken without changing the row. It is guarded by
 	// lockWaits.mu.
 	heldByRead storage.RowKey
+	// verified is true once releaseOrphans has looked at the reservation. It is guarded by lockWaits.mu.
+	verified bool
 }
 
 // lockRequester is the part of a lockRequest that differs between registrations, lock queries and reservations.

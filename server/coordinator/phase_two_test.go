@@ -533,3 +533,20 @@ func TestWhatIsDoneGetsNoOrder(t *testing.T) {
 		assert.Equal(t, protocol.StatusCommitted, commit.message().(*protocol.GlobalCommitResult).Status)
 	})
 }
+
+func TestARollbackContinuesSoonAfterAnOutageOfTheStore(t *testing.T) {
+	inBubble(t, Config{}, func(t *testing.T, b *bench) {
+		x := b.begin(time.Minute)
+		b.register(x, protocol.TypeAT, "db", "t:1")
+		b.ask(java, rollbackOf(x))
+		b.store.onApply(func(*storage.Batch) error { return storage.ErrUnavailable })
+		b.rms.taken()[0].done()
+		elapse(2 * time.Second)
+		require.Empty(t, b.rms.taken())
+
+		b.rms.answerWith((*receivedRequest).done)
+		b.store.onApply(nil)
+		elapse(time.Second)
+		require.Equal(t, protocol.StatusRollbacked, b.status(x))
+	})
+}

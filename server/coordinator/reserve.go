@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/lockqueue"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -168,6 +169,39 @@ func (c *Coordinator) release(from Caller, xid string, head map[string]string, r
 		c.releaseAtArbiter(from, xid, release.Scope, release.Holder)
 	}
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
+}
+
+// orphanAfter is how long a granted reservation may keep others waiting before releaseOrphans looks at it.
+const orphanAfter = 300 * time.Millisecond
+
+// releaseOrphans ends the granted reservations of transactions that are already decided. A node that resumes after a
+// freeze forwards such requests, and no client would release them. Only contended grants cost a read of the store.
+func (c *Coordinator) releaseOrphans(now int64) {
+	for _, x := range c.locks.unverifiedGrants(now - orphanAfter.Milliseconds()) {
+		c.runRead(func(ctx context.Context) {
+			s, err := c.currentState(ctx, x)
+			if err == nil && txn.Status(&s) != protocol.StatusBegin && !txn.IsSaga(&s) { // A saga's steps go on after the decision.
+				c.locks.released(x)
+			}
+		})
+	}
+}
+
+// unverifiedGrants returns the XIDs of the queue's reservations that were granted before a given time, each only once.
+func (l *lockWaits) unverifiedGrants(before int64) (xids []string) {
+	if l.queueLen.Load() == 0 {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, w := range l.queue.Granted() {
+		inGlobal := w.Kind == lockqueue.Reservation && w.XID != w.Holder
+		if inGlobal && !requestOf(w).verified && w.LeaseEnd-lockqueue.ReservationLease.Milliseconds() < before {
+			requestOf(w).verified = true
+			xids = append(xids, w.XID)
+		}
+	}
+	return xids
 }
 
 // endReservations ends the reservations of the local transaction that has sent the registration. It must be called

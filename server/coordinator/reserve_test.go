@@ -175,3 +175,17 @@ func TestHotRowsAreBounded(t *testing.T) {
 	require.Equal(t, 3*first.Conflicts, first.WaitedMillis)
 	require.Empty(t, l.hotRows(2*hotPeriodMillis))
 }
+
+// A node that resumes after a freeze forwards requests that their clients have long since repeated elsewhere.
+func TestALateReservationOfAnEndedTransactionBlocksNobodyForLong(t *testing.T) {
+	inBubble(t, Config{}, func(t *testing.T, b *bench) {
+		ended := b.begin(time.Minute)
+		b.ask(ours, commitOf(ended))
+		b.reserve(ended, "t:1", "20000", "")
+		_, first := b.queueFor("t:1")
+		_, second := b.queueFor("t:1")
+		elapse(2 * time.Second)
+		require.True(t, first.granted())
+		require.Zero(t, second.times(), "an open transaction keeps its turn")
+	})
+}

@@ -99,6 +99,7 @@ func (r *round) onReply(_ txn.Reply, err error) {
 	r.c.countRound(r.xid, -1)
 	if err != nil {
 		r.c.expireWaiters(r.xid)
+		r.c.continueAfterOutage(r.xid, err)
 	}
 }
 

@@ -198,6 +198,10 @@ func (l *lane) handleStoreResult(err error) bool {
 	case len(r.calls) > 1 && isConflict(err):
 		r.retrySingly = append(r.retrySingly, r.calls...)
 	default:
+		// If the write has taken effect, nobody has sent the requests that should follow it.
+		if errors.Is(err, storage.ErrUnknown) && txn.InPhaseTwo(txn.Status(r.folded.next)) && !txn.InPhaseTwo(txn.Status(r.state)) {
+			l.c.continueAfterOutage(l.xid, err)
+		}
 		failCalls(r.calls, l.callerError(err))
 		if !isConflict(err) {
 			r.state = nil

@@ -70,6 +70,7 @@ func (r *Registry) send(s *request, closed []*Channel) {
 		s.done(nil, r.noChannelError(s, closed))
 		return
 	}
+	c = r.avoidSilentNode(c, s, closed)
 	branch, canMove := movableBranch(s.order)
 	if canMove {
 		c = r.avoidFailing(c, s, branch, closed)
@@ -102,6 +103,20 @@ func (r *Registry) send(s *request, closed []*Channel) {
 		}
 		s.done(response, nil)
 	})
+}
+
+// avoidSilentNode returns preferred, unless that leads through a node that has fallen silent, and the same application has
+// another connection from the same host. The link to a frozen node ends only after seconds.
+func (r *Registry) avoidSilentNode(preferred *Channel, req *request, closed []*Channel) *Channel {
+	if route, relayed := preferred.carrier.(interface{ Silent() bool }); !relayed || !route.Silent() {
+		return preferred
+	}
+	other := r.choose(req.resourceID, req.clientID, req.reach, append(slices.Clip(closed), preferred)...)
+	sameHost := other != nil && other.remote.Addr() == preferred.remote.Addr() && other.Identity().ApplicationID == preferred.Identity().ApplicationID
+	if !sameHost || other.node == preferred.node {
+		return preferred
+	}
+	return other
 }
 
 // requestError wraps the error of a phase-two request with the ID of the client. To a timeout, it also adds the likely

@@ -146,3 +146,21 @@ func TestWatchTellsOfLocalResourceManagers(t *testing.T) {
 	require.Equal(t, []LocalRM{{Channel: early, Gone: true}}, watch.Take())
 	require.Equal(t, Stats{TMs: 1, Remote: 1, Resources: 1}, w.Stats())
 }
+
+// silentRoute leads through a node that has frozen.
+type silentRoute struct{ *fakeConn }
+
+func (silentRoute) Silent() bool { return true }
+
+func TestARequestAvoidsASilentNodeIfItsHostHasAnotherConnection(t *testing.T) {
+	w := newWorld()
+	frozen := w.OpenRemote("b", silentRoute{newFakeConn()}, netip.MustParseAddrPort("10.0.0.1:1001"))
+	_, err := frozen.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: "app", Group: "g"}, "db", false)
+	require.NoError(t, err)
+	request := &request{resourceID: "db", clientID: "app:10.0.0.1:1001", reach: txn.SameApplication}
+
+	w.rm(t, "app", "10.0.0.2:1001", "db")
+	require.Same(t, frozen, w.avoidSilentNode(frozen, request, nil))
+	direct := w.rm(t, "app", "10.0.0.1:1002", "db")
+	require.Same(t, direct, w.avoidSilentNode(frozen, request, nil))
+}
