@@ -418,6 +418,24 @@ spec:
       for: 15s
       labels:
         severity: critical
+    - alert: QiaoNoActiveNode
+      annotations:
+        remedy: check that the store accepts writes, and read the logs of the nodes
+        summary: no node of the store is elected, so nothing is decided
+      expr: max by (namespace, job) (qiao_election_has_active + qiao_election_prevented)
+        == 0
+      for: 30s
+      labels:
+        severity: critical
+    - alert: QiaoElectionPrevented
+      annotations:
+        remedy: qiao doctor
+        summary: a coordinator without store.elect uses the store, so queries lock their
+          rows
+      expr: max by (namespace, job) (qiao_election_prevented) == 1
+      for: 30m
+      labels:
+        severity: warning
     - alert: QiaoNodesNotConnected
       annotations:
         remedy: qiao doctor

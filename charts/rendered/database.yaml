@@ -66,6 +66,7 @@ data:
         type: postgresql
         url: jdbc:postgresql://postgres.data:5432/qiao
         user: qiao
+      elect: true
       mode: db
 ---
 # For clients: any server that is ready. The port has several protocols; a service mesh that took it for HTTP would
@@ -175,7 +176,7 @@ spec:
         app.kubernetes.io/managed-by: Helm
         helm.sh/chart: qiao-0.1.0
       annotations:
-        checksum/config: 392c47a625589798ba6203e3c87e1d0ff55fb88ee07c607fcefa7540a11acc24
+        checksum/config: 08c7838cd73b275c870e3acc6d9477a9ca685f37e0353d8adb198510fd661571
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
