@@ -501,3 +501,29 @@ func TestHTTP(t *testing.T) {
 	code, _ = get("/nothing")
 	require.Equal(t, http.StatusNotFound, code)
 }
+
+// A single server hands the reservations over to its next start, and their clients reconnect to use them.
+func TestReservationsEndWithTheirConnectionUnlessTheServerStops(t *testing.T) {
+	w := newWorld(t, nil)
+	released := make(chan string, 2)
+	w.coordinator.handle = func(c coordinator.Caller, _ protocol.Message, head map[string]string, reply coordinator.Replier) bool {
+		if head[protocol.HeadRelease] == protocol.ReleaseConnection {
+			released <- c.ClientID
+		}
+		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
+		return true
+	}
+	reserve := func() *client {
+		c := w.dial()
+		c.registerTM("2.5.0")
+		c.send(frame.Request, 2, &protocol.GlobalLockQuery{}, map[string]string{protocol.HeadReserve: "holder"})
+		c.receive()
+		return c
+	}
+	leaving, _ := reserve(), reserve()
+	require.NoError(t, leaving.Close())
+	require.Contains(t, <-released, leaving.LocalAddr().String())
+
+	require.NoError(t, w.Close(t.Context()))
+	require.Empty(t, released)
+}

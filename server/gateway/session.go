@@ -180,9 +180,10 @@ func (s *Server) sharesStore() bool {
 }
 
 // endReservations releases the client's row reservations after its connection has ended. The request goes through the
-// coordinator, because another node may keep the reservations.
+// coordinator, because another node may keep the reservations. A single server that stops keeps them for its next start.
 func (s *session) endReservations() {
-	if s.reservingClientID != "" {
+	handedOver := s.server.cfg.Mesh == nil && errors.Is(s.conn.Err(), errShutdown)
+	if s.reservingClientID != "" && !handedOver {
 		s.server.handle(coordinator.Caller{ClientID: s.reservingClientID, Qiao: true}, &protocol.GlobalLockQuery{},
 			ext.Release{Scope: protocol.ReleaseConnection}.Head(), func(protocol.Message, map[string]string) {})
 	}
