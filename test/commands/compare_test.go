@@ -8,6 +8,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -135,7 +136,35 @@ func (c comparison) differences(was, now result) []string {
 
 var index = regexp.MustCompile(`\[\d+\]`)
 
+// isLaterFormat reports whether a member of "qiao version" differs only because a stored format has been added. The
+// program must still read all formats of the release.
+func isLaterFormat(path string, was, now any) bool {
+	switch {
+	case strings.HasSuffix(path, ".readsFormats"):
+		before, _ := was.([]any)
+		after, _ := now.([]any)
+		return len(after) > len(before) && slices.Equal(before, after[:len(before)])
+	case strings.HasSuffix(path, ".writesFormat"):
+		before, errBefore := strconv.Atoi(fmt.Sprint(was))
+		after, errAfter := strconv.Atoi(fmt.Sprint(now))
+		return errBefore == nil && errAfter == nil && after > before
+	}
+	return false
+}
+
+func TestStoredFormatsMayOnlyBeAdded(t *testing.T) {
+	one, two, three := number("1"), number("2"), number("3")
+	assert.True(t, isLaterFormat("[0].readsFormats", []any{one}, []any{one, two}))
+	assert.False(t, isLaterFormat("[0].readsFormats", []any{one}, []any{two, three}))
+	assert.True(t, isLaterFormat("[0].writesFormat", one, two))
+	assert.False(t, isLaterFormat("[0].writesFormat", two, one))
+	assert.False(t, isLaterFormat("[0].attempts", one, two))
+}
+
 func (c comparison) compare(path string, was, now any) (found []string) {
+	if isLaterFormat(path, was, now) {
+		return nil
+	}
 	switch was := was.(type) {
 	case map[string]any:
 		if now, ok := now.(map[string]any); ok {
