@@ -23,7 +23,7 @@ type Standing struct {
 	Predecessor Term
 	// Leader is the worker id of the node that is believed to be active, or NoLeader.
 	Leader int
-	// Shared is the latest View.Shared. While it is true, nobody is elected, and each node decides for its own clients.
+	// Shared is the latest View.Shared. While it is true, no node is elected, and each node decides for its own clients.
 	Shared bool
 }
 
@@ -157,7 +157,7 @@ func (n *Node) Answered(now time.Duration, found View) (pause time.Duration) {
 	return Interval
 }
 
-// termSurvives reports whether the term goes on after a heartbeat has found an unexpected state. That is harmless if
+// termSurvives reports whether the term continues after a heartbeat has found an unexpected state. That is harmless if
 // an earlier heartbeat has arrived although it seemed to fail.
 func (n *Node) termSurvives(now time.Duration, found View) bool {
 	wentBack := found.Record.Beat < n.seen.Record.Beat

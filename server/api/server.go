@@ -170,7 +170,7 @@ func (s *Server) serve(w http.ResponseWriter, httpReq *http.Request, r *route) {
 // leader.
 func (s *Server) isFollower() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
 
-// isStandby reports whether another node of a shared store has been elected. Only that node knows what is under way.
+// isStandby reports whether another node of a shared store has been elected. Only that node knows the requests in progress.
 func (s *Server) isStandby() bool {
 	leader := s.leader()
 	return s.cfg.Cluster == nil && leader != "" && leader != s.cfg.Address

@@ -56,7 +56,7 @@ func (s *coordinatorServer) activeNode() string {
 	return s.elector.Status().Active
 }
 
-// electionNotices says why the queries of a database or Redis store lock their rows.
+// electionNotices returns a notice if a database or Redis store has no election, and queries therefore lock their rows.
 func (s *coordinatorServer) electionNotices() []operator.Warning {
 	if _, isShared := s.store.(shared.Electoral); !isShared || s.electsNow() {
 		return nil

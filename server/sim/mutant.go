@@ -52,7 +52,7 @@ const (
 	EvidenceDropped
 	// DirtyRetried retries a transaction that should wait for an operator.
 	DirtyRetried
-	// NoFence makes the store accept the writes of a node that is no longer active.
+	// NoFence makes the store accept the writes of a deposed node.
 	NoFence
 	// NoLease lets an active node answer after its lease has ended.
 	NoLease

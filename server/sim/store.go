@@ -49,7 +49,7 @@ type remoteStore struct {
 	term election.Term
 }
 
-// checkLease ends a read. It returns an error if the node may no longer be the active node.
+// checkLease ends a read. It returns an error if the node may have been deposed.
 func (s *remoteStore) checkLease() error {
 	if s.term == (election.Term{}) {
 		return nil

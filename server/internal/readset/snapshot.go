@@ -137,7 +137,7 @@ func saveLookups(lookups map[rowKey]lookup) (saved []savedLookup) {
 }
 
 // Restore fills an unused Memory with a snapshot. now is the coordinator's current sequence number. The snapshot does not
-// say who has written which row, so each row counts as written by others until now.
+// record the writers of rows, so each row counts as written by another transaction at that sequence number.
 func (m *Memory) Restore(s Snapshot, now int64) {
 	m.horizon = s.Horizon
 	m.writers.lastUnloggedWrite = now
