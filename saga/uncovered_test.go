@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
@@ -44,6 +46,38 @@ func (d *deployment) prepaid() *textFlow {
 	})
 }
 
+// beginWaiting starts a saga, and lets it reach its first wait. A saga that is still starting can receive a signal and
+// hand it back before Signal has returned, and the sender then gets ErrEnded.
+func (n *instance) beginWaiting(flow *textFlow, key string) string {
+	id := n.begin(flow, key)
+	synctest.Wait()
+	return id
+}
+
+// slowWrites returns from each write two seconds after it has taken effect.
+type slowWrites struct{ sagalog.Store }
+
+func (s slowWrites) Write(ctx context.Context, b *machine.Batch) error {
+	defer elapse(2 * time.Second)
+	return s.Store.Write(ctx, b)
+}
+
+func TestASenderRefundsAPaymentThatIsHandedBackWhileItIsSent(t *testing.T) {
+	onLocalStores(t, func(t *testing.T, d *deployment) {
+		flow := d.prepaid()
+		flow.HandBack = []string{"paid"}
+		flow.OnUnreadSignal = func(context.Context, saga.UnreadSignal) error { return errors.New("unavailable") }
+		a := d.open("a", flow)
+		id := a.beginWaiting(flow, "order")
+		sender := openEngine(t, saga.Config{Store: slowWrites{a.log()}, Logger: quiet()})
+
+		require.ErrorIs(t, sender.Signal(t.Context(), id, "paid", 1, saga.SignalOptions{}), saga.ErrEnded)
+		elapse(20 * time.Second)
+		assert.Empty(t, a.list(saga.Filter{UnreadSignals: true}), "the payment belongs to its sender again")
+		assert.Empty(t, a.list(saga.Filter{UncoveredSignals: true}))
+	})
+}
+
 func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 	for name, c := range map[string]struct {
 		payment    any
@@ -64,7 +98,7 @@ func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 						flow.HandBack = []string{"paid"}
 					}
 					a := d.open("a", flow)
-					id := a.begin(flow, "order")
+					id := a.beginWaiting(flow, "order")
 					require.NoError(t, a.Signal(t.Context(), id, "paid", c.payment, saga.SignalOptions{}))
 					elapse(time.Second)
 					if c.compensate {
@@ -168,7 +202,7 @@ func TestANestedPaymentIsRefundedOnce(t *testing.T) {
 					return "", errors.New("out of stock")
 				}))
 				a := d.open("a", order, nested)
-				a.begin(order, "order")
+				a.beginWaiting(order, "order")
 				a.pay("order", 70, "payment")
 				elapse(30 * time.Second)
 				assert.Equal(t, c.want, d.called())
@@ -219,7 +253,7 @@ func TestANestedSagaCoversAPaymentOnlyIfItHasAnUndo(t *testing.T) {
 				}))
 				order.HandBack = []string{"paid"}
 				a := d.open("a", order, nested)
-				a.begin(order, "order")
+				a.beginWaiting(order, "order")
 				a.pay("order", 70, "payment")
 				elapse(30 * time.Second)
 				assert.Equal(t, want, d.called())
