@@ -4,6 +4,7 @@ package contract
 
 import (
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/tm"
@@ -38,14 +39,29 @@ func (r *run) beginOrder() *transaction {
 func callsReachALiveReplica(r *run) {
 	outside := r.newRequest()
 	inside := r.begin()
-	for range 30 {
-		_, err := outside.callOnce(r.anyReplica(), doingNothing)
-		r.must(err)
-		if _, err := inside.callOnce(r.anyReplica(), doingNothing); err != nil {
-			r.must(fmt.Errorf("a call fails only inside of a transaction: %w", err))
-		}
+	r.must(callRepeatedly(outside, r.anyReplica()))
+	if err := callRepeatedly(inside.request, r.anyReplica()); err != nil {
+		r.must(fmt.Errorf("calls fail only inside of a transaction: %w", err))
 	}
 	inside.commit()
+}
+
+// callRepeatedly makes 30 calls, of which half would fail without a failover.
+//
+// A reply that arrives after its timeout, as in other scenarios, breaks one of dubbo-go's 16 connections to the live
+// replica. dubbo-go keeps choosing that connection for some seconds, so a few calls may fail with getty's error.
+func callRepeatedly(caller *request, url string) error {
+	const tolerated = 6
+	broken := 0
+	for range 30 {
+		_, err := caller.callOnce(url, doingNothing)
+		if err != nil && strings.Contains(err.Error(), "session Already Closed") && broken < tolerated {
+			broken++
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func rejectedCallCommitsNothing(r *run) {
