@@ -310,12 +310,13 @@ func (w *world) openAll(t *testing.T, by string) (all []*transfer) {
 	return all
 }
 
-// awaitNoUndoRecords waits until the database of a side has no undo records left.
+// awaitNoUndoRecords waits until the database of a side has no undo records left. It ignores the marker that Seata's client
+// leaves if a killed coordinator repeats a rollback.
 func (w *world) awaitNoUndoRecords(t *testing.T, side string) {
 	t.Helper()
 	assert.Eventually(t, func() bool {
 		var n int
-		return w.books[side].QueryRow("SELECT COUNT(*) FROM undo_log").Scan(&n) == nil && n == 0
+		return w.books[side].QueryRow("SELECT COUNT(*) FROM undo_log WHERE log_status = 0").Scan(&n) == nil && n == 0
 	}, patience, 20*time.Millisecond, "no undo record is left at %s", side)
 }
 
