@@ -30,8 +30,7 @@ func newMigrateCommand() *cobra.Command {
 modules in and below DIR (default: the working directory). It rewrites the client's
 initialization, WithGlobalTx, sql.Open with seata-go's drivers, TCC proxies, the filters
 for gin and gRPC, log calls and imports. It keeps seatago.yml, which the new client
-reads. The client gets preset 2 (the SDK's safe defaults), except for the safeguards
-that are likely to refuse work that seata-go accepted.
+reads. The client has all of the SDK's safeguards.
 
 By default, migrate only prints a diff. Add --write to change the files. On standard
 error, it lists the changes that you must make by hand, with file and line, and the
@@ -170,11 +169,6 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, stderr io.Writer) error {
 		}
 	}
 
-	for _, file := range plan.Clients {
-		fmt.Fprintf(stderr, "\n%s sets preset 2, but turns off the safeguards that are likely to refuse work that seata-go accepted. "+
-			"Its comments say when to turn each one on.\n", filepath.Join(plan.Dir, file))
-	}
-
 	if len(plan.Left) > 0 {
 		fmt.Fprintf(stderr, "\nLeft to do by hand:\n")
 	}
@@ -199,6 +193,10 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, stderr io.Writer) error {
 	if slices.ContainsFunc(plan.Next, func(s migrate.Step) bool { return strings.Contains(s.Command, "="+checkoutPlaceholder) }) {
 		fmt.Fprintf(stderr, "\nWrite the directory of your clone of Qiao in place of %s. "+
 			"This build of qiao is no published version, so Go cannot download its SDK.\n", checkoutPlaceholder)
+	}
+	for _, file := range plan.Clients {
+		fmt.Fprintf(stderr, "\nSeata's coordinator needs Without: client.CheckedCommits. If you run it and not Qiao's, "+
+			"add cfg.Without = client.CheckedCommits to Open in %s.\n", filepath.Join(plan.Dir, file))
 	}
 	return nil
 }

@@ -51,8 +51,8 @@ func main() {
 	require.NoError(t, err)
 	assert.Contains(t, out, "\n-\tclient.InitPath(\"seatago.yml\")\n+\tqiaoclient.Open(\"seatago.yml\")\n")
 	assert.Contains(t, notes, main+":12: tm.GetTxName: ")
-	assert.Contains(t, out, "\n+\tcfg.Preset = 2\n")
-	assert.Contains(t, notes, "qiaoclient.go sets preset 2, but turns off")
+	assert.NotContains(t, out, "Without", "no safeguard is turned off")
+	assert.Regexp(t, `\nSeata's coordinator needs Without: client.CheckedCommits\..*qiaoclient.go\.\n$`, notes)
 	assert.Contains(t, notes, "&& go mod tidy)")
 	assert.Equal(t, text, now(), "it has only shown the change")
 

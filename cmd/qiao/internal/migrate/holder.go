@@ -21,9 +21,6 @@ const (
 
 // holderTemplate is the template of the holder package. generateHolder replaces
 // $imports, $datasource and $register.
-//
-// The generated code selects preset 2, a fixed set of the SDK's safety checks. It
-// then turns off the checks that could refuse work that seata-go accepted.
 const holderTemplate = `// Package qiaoclient keeps this program's client of the transaction coordinator. qiao migrate wrote it, since
 // the functions of seata-go find their client by themselves. It is a part of the program: change it as you like.
 package qiaoclient
@@ -44,14 +41,6 @@ func Open(file string) {
 	if err != nil {
 		panic(err)
 	}
-	cfg.Preset = 2
-	// These safeguards can refuse work that seata-go accepted. Delete each line when its condition holds.
-	cfg.Without |= client.CheckedCommits | client.SuccessfulCalls // the coordinator is Qiao, and calls that write and fail on purpose use tm.AcceptErrors
-	cfg.Without |= client.StrictWrites // writes outside of global transactions use datasource.AllowLocal
-	cfg.Without |= client.CommittedReads // transactions read from the primary, and set tm.Options.Retries
-	cfg.Without |= client.FinishedCalls // functions and handlers wait for their calls, or start them with tm.Go
-	cfg.Without |= client.PreparedBranches // no Seata client rolls an XA branch back on purpose
-	cfg.Without |= client.HandledErrors // callers check the replies of Java services, or accept their errors with tm.AcceptErrors
 	if opened, err = client.Open(context.Background(), cfg); err != nil {
 		panic(err)
 	}

@@ -36,9 +36,7 @@ type Plan struct {
 	Left []Left
 	// Next lists the commands, such as "go mod tidy", that the user must run afterwards in the modules' directories.
 	Next []Step
-	// Clients names the newly generated files that open a Qiao client. They select
-	// preset 2, a fixed set of the SDK's safety checks, and turn some of its checks
-	// off.
+	// Clients names the newly generated files that open a Qiao client.
 	Clients []string
 	// Found is true if the tree uses seata-go at all.
 	Found bool
