@@ -11,7 +11,6 @@ import (
 // Config holds the settings of an [Engine]. Only Store is required. These are the fields that most programs use:
 //
 //   - Store is the log, from [sagalog.OpenSQL]. The engine does not close it.
-//   - Preset selects a set of safe defaults. Use 2. Default: the preset of the Coordinator's client, or none.
 //   - Coordinator makes each saga a global transaction. All engines of the application then need the same Store.
 //   - Timeout limits a saga, from its start or from where it was resumed. Default 30 min.
 //   - InvokeTimeout limits one call of a service. Default 5 min.
@@ -172,7 +171,6 @@ type Summary = sagalog.Summary
 // saga/machine.
 var (
 	// ErrRunning means that the saga is running, in this process or another, so the call has changed nothing.
-	// [Engine.Compensate] describes one exception.
 	ErrRunning = driver.ErrRunning
 	// ErrUndoRequested means that Compensate has stopped waiting, but its request is stored, and the saga will be
 	// undone.

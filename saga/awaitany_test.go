@@ -122,21 +122,18 @@ func TestReplayFindsARenamedFieldInAwaitAny(t *testing.T) {
 
 func TestAWaitThatTheTimeoutWouldCutShort(t *testing.T) {
 	for name, test := range map[string]struct {
-		preset                 int
 		timeout, before, await time.Duration
 		warnings               int
 		refused                bool
 	}{
-		"the default time-out":           {await: 30 * time.Minute, warnings: 1},
-		"the default time-out, preset 2": {preset: 2, await: 30 * time.Minute, refused: true},
-		"a longer wait, preset 2":        {preset: 2, timeout: time.Minute, await: time.Hour, refused: true},
-		"a shorter wait, preset 2":       {preset: 2, await: 29 * time.Minute},
-		"an endless wait, preset 2":      {preset: 2},
-		"a late wait, preset 2":          {preset: 2, timeout: time.Minute, before: 5 * time.Second, await: 58 * time.Second, warnings: 1},
+		"the default time-out": {await: 30 * time.Minute, refused: true},
+		"a longer wait":        {timeout: time.Minute, await: time.Hour, refused: true},
+		"a shorter wait":       {await: 29 * time.Minute},
+		"an endless wait":      {},
+		"a late wait":          {timeout: time.Minute, before: 5 * time.Second, await: 58 * time.Second, warnings: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onLocalStores(t, func(t *testing.T, d *deployment) {
-				d.config.Preset = test.preset
 				flow := saga.Code("wait", "1", func(c *saga.Context, _ string) (string, error) {
 					_, _ = saga.Step(c, "reserve", d.action("reserve"), d.undo("release"))
 					c.Sleep(test.before)

@@ -33,7 +33,7 @@ func ExampleOpen() {
 	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: "travel-1"})
 	check(err)
 	defer func() { check(store.Close()) }()
-	engine, err := saga.Open(ctx, saga.Config{Store: store, Preset: 2})
+	engine, err := saga.Open(ctx, saga.Config{Store: store})
 	check(err)
 	defer func() { check(engine.Close(ctx)) }()
 

@@ -26,7 +26,7 @@ func ExampleStepWithRetry() {
 	})
 
 	ctx := context.Background()
-	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory(), Preset: 2})
+	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory()})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func ExampleAwaitAny() {
 	order.Timeout = time.Hour // longer than the wait
 
 	ctx := context.Background()
-	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory(), Preset: 2})
+	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory()})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func ExampleFlow_StartOnce() {
 	})
 
 	ctx := context.Background()
-	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory(), Preset: 2})
+	engine, err := saga.Open(ctx, saga.Config{Store: sagalog.NewMemory()})
 	if err != nil {
 		log.Fatal(err)
 	}

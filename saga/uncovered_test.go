@@ -89,7 +89,6 @@ func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 		for _, mode := range []string{"no handler", "handler", "HandBack"} {
 			t.Run(name+"/"+mode, func(t *testing.T) {
 				onLocalStores(t, func(t *testing.T, d *deployment) {
-					d.config.Preset = 2
 					flow := d.prepaid()
 					if mode != "no handler" {
 						d.handleUnread(flow)
@@ -265,7 +264,6 @@ func TestANestedSagaCoversAPaymentOnlyIfItHasAnUndo(t *testing.T) {
 
 func TestAPaymentIsHandedBackAfterAnEarlierUndoHasFailed(t *testing.T) {
 	onLocalStores(t, func(t *testing.T, d *deployment) {
-		d.config.Preset = 2
 		unavailable := errors.New("unavailable")
 		flow := d.handleUnread(saga.Code("gift", "1", func(c *saga.Context, _ string) (string, error) {
 			_, _ = saga.Step(c, "wrap", func(context.Context) (int, error) { return 0, unavailable }, func(context.Context, int) error { return unavailable })
@@ -345,7 +343,6 @@ func TestAStepThatIgnoresItsContextIsReported(t *testing.T) {
 
 func TestReplayCoversEndedSagasThatStillNeedTheirCode(t *testing.T) {
 	onSQLite(t, func(t *testing.T, d *deployment) {
-		d.config.Preset = 2
 		d.during = func(name string) error {
 			if name == "invoice" {
 				return nil

@@ -19,23 +19,19 @@ const undoWait = 10 * time.Second
 // variables of a state machine. A saga that is already undone is returned unchanged.
 //
 // A failed compensation does not make Compensate return an error, so check the result's Compensation field. The
-// compensation is retried later if the engine has a coordinator or uses preset 2. Call [Engine.StopRetries] before you
-// repair it in another way.
+// compensation is retried later, so call [Engine.StopRetries] before you repair it in another way.
 //
 // Without params, Compensate also stops a saga that is running, in any process. It waits up to ten seconds, or until
 // ctx ends, for that process to undo the saga. Two errors describe a saga that is not undone yet:
 //
 //   - [ErrUndoRequested] means that the request is stored. The saga starts no further step, and will be undone.
 //   - [ErrRunning] means that this call has undone nothing, and will not cause an undo later.
-//
-// There is one exception, for compatibility with release 0.5.0. Without preset 2 or Config.CompensateOnce, the error
-// after the ten seconds wraps both ErrUndoRequested and ErrRunning, and the saga will be undone.
 func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	log, d, err := e.driver.Load(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if len(params) > 0 || e.driver.CompensateOnce {
+	if len(params) > 0 {
 		return e.undoLocally(ctx, id, d, params, driver.Always)
 	}
 	s, err := e.undo(ctx, log, d, machine.UndoRequested)
@@ -55,9 +51,6 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 		if !errors.Is(err, ErrRunning) && !errors.Is(err, sagalog.ErrTaken) {
 			return nil, errors.Join(undoPending{requestedErr}, err)
 		}
-	}
-	if ctx.Err() == nil && !e.driver.SettlesSagas() { // Without preset 2, keep the error of release 0.5.0, which also wraps ErrRunning.
-		return nil, requestedErr
 	}
 	return nil, errors.Join(undoPending{requestedErr}, context.Cause(ctx))
 }

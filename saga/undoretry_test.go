@@ -21,9 +21,12 @@ import (
 const inDoubtWarning = "failed with an unknown outcome and was not undone"
 
 // chargeOrInvoice returns a saga that succeeds even if its first step fails.
-func (d *deployment) chargeOrInvoice() *textFlow {
+func (d *deployment) chargeOrInvoice() *textFlow { return d.chargeOrInvoiceWith(d.undo("refund")) }
+
+// chargeOrInvoiceWith is like chargeOrInvoice, with the given undo for the first step.
+func (d *deployment) chargeOrInvoiceWith(refund func(context.Context, int) error) *textFlow {
 	return saga.Code("pay", "1", func(c *saga.Context, _ string) (string, error) {
-		if _, err := saga.Step(c, "charge", d.action("charge"), d.undo("refund")); err == nil {
+		if _, err := saga.Step(c, "charge", d.action("charge"), refund); err == nil {
 			return "charged", nil
 		}
 		_, err := saga.Step(c, "invoice", d.action("invoice"), d.undo("void"))
@@ -33,21 +36,21 @@ func (d *deployment) chargeOrInvoice() *textFlow {
 
 func TestAStepInDoubtAtASuccess(t *testing.T) {
 	for name, test := range map[string]struct {
-		preset           int
 		answer           error
+		hasUndo          bool
 		reports, refunds int
 	}{
-		"no preset":         {0, errDown, 1, 0},
-		"preset 1":          {1, errDown, 1, 0},
-		"preset 2":          {2, errDown, 0, 1},
-		"NotDone":           {0, saga.NotDone(errRefused), 0, 0},
-		"NotDone, preset 2": {2, saga.NotDone(errRefused), 0, 0},
+		"with an undo":    {answer: errDown, hasUndo: true, refunds: 1},
+		"without an undo": {answer: errDown, reports: 1},
+		"NotDone":         {answer: saga.NotDone(errRefused), hasUndo: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onLocalStores(t, func(t *testing.T, d *deployment) {
-				d.config.Preset = test.preset
 				d.answer(map[string][]error{"charge": {test.answer}})
 				flow := d.chargeOrInvoice()
+				if !test.hasUndo {
+					flow = d.chargeOrInvoiceWith(nil /* refund */)
+				}
 				a := d.open("a", flow)
 				id := a.begin(flow, "")
 				a.succeeds(flow, id, "invoiced")
@@ -62,46 +65,29 @@ func TestAStepInDoubtAtASuccess(t *testing.T) {
 
 				_, err := a.Compensate(t.Context(), id, nil)
 				require.NoError(t, err)
-				assert.Len(t, d.callsOf("refund"), test.reports+test.refunds, "a step in doubt is undone once")
+				assert.Len(t, d.callsOf("refund"), test.refunds, "a step in doubt is undone once")
 				assert.Len(t, d.callsOf("void"), 1)
 			})
 		})
 	}
 }
 
-func TestAStepInDoubtFollowsThePresetOfTheClient(t *testing.T) {
-	address := servertest.Start(t)
-	for name, test := range map[string]struct {
-		client                client.Config
-		enginePreset, refunds int
-	}{
-		"preset 2":             {client.Config{Preset: 2}, 0, 1},
-		"without SettledSagas": {client.Config{Preset: 2, Without: client.SettledSagas}, 0, 0},
-		"preset 1":             {client.Config{Preset: 1}, 0, 0},
-		"the engine overrides": {client.Config{Preset: 2}, 1, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			test.client.Addresses = []string{address}
-			test.client.ApplicationID = "shop"
-			test.client.Logger = quiet()
-			c, err := client.Open(t.Context(), test.client)
-			require.NoError(t, err)
-			t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
-			d := &deployment{fleet: &fleet{t: t}, memory: sagalog.NewMemory(), config: saga.Config{Coordinator: c.Saga(), Preset: test.enginePreset}}
-			d.answer(map[string][]error{"charge": outage(1)})
-			flow := d.chargeOrInvoice()
-			a := d.open("a", flow)
-			a.succeeds(flow, a.begin(flow, ""), "invoiced")
-			assert.Len(t, d.callsOf("refund"), test.refunds)
-		})
-	}
+func TestAStepInDoubtIsUndoneWithTheDefaultClient(t *testing.T) {
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop", Logger: quiet()})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
+	d := &deployment{fleet: &fleet{t: t}, memory: sagalog.NewMemory(), config: saga.Config{Coordinator: c.Saga()}}
+	d.answer(map[string][]error{"charge": outage(1)})
+	flow := d.chargeOrInvoice()
+	a := d.open("a", flow)
+	a.succeeds(flow, a.begin(flow, ""), "invoiced")
+	assert.Len(t, d.callsOf("refund"), 1)
 }
 
 func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
 	for _, test := range []struct{ nested, coordinated bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
 			onSQLite(t, func(t *testing.T, d *deployment) {
-				d.config.Preset = 2
 				d.coordinated = test.coordinated
 				d.answer(map[string][]error{"charge": outage(1), "refund": outage(2)})
 				inner := d.chargeOrInvoice()
@@ -170,23 +156,16 @@ func (n *instance) undoneOrder(engine string, flow *textFlow) *saga.Saga {
 
 func TestWhichFailedUndosAreRetried(t *testing.T) {
 	for name, test := range map[string]struct {
-		config                          saga.Config
 		coordinated, shipFails, retried bool
 	}{
-		"failure":                              {shipFails: true},
-		"success":                              {},
-		"failure, preset 2":                    {config: saga.Config{Preset: 2}, shipFails: true, retried: true},
-		"success, preset 2":                    {config: saga.Config{Preset: 2}, retried: true},
-		"failure, preset 2, CompensateOnce":    {config: saga.Config{Preset: 2, CompensateOnce: true}, shipFails: true, retried: true},
-		"success, preset 2, CompensateOnce":    {config: saga.Config{Preset: 2, CompensateOnce: true}},
-		"success, coordinator":                 {coordinated: true, retried: true},
-		"success, coordinator, CompensateOnce": {config: saga.Config{CompensateOnce: true}, coordinated: true},
-		"failure, coordinator, preset 2":       {config: saga.Config{Preset: 2}, coordinated: true, shipFails: true}, // left to the coordinator
+		"failure":              {shipFails: true, retried: true},
+		"success":              {retried: true},
+		"success, coordinator": {coordinated: true, retried: true},
+		"failure, coordinator": {coordinated: true, shipFails: true}, // left to the coordinator
 	} {
 		for _, engine := range []string{"code", "machine"} {
 			t.Run(name+"/"+engine, func(t *testing.T) {
 				onSQLite(t, func(t *testing.T, d *deployment) {
-					d.config = test.config
 					d.coordinated = test.coordinated
 					answers := map[string][]error{"refund": outage(2)}
 					if test.shipFails {
@@ -226,7 +205,6 @@ func TestStopRetries(t *testing.T) {
 		for _, coordinated := range []bool{false, true} {
 			t.Run(fmt.Sprint(kind, "/coordinated=", coordinated), func(t *testing.T) {
 				onSQLite(t, func(t *testing.T, d *deployment) {
-					d.config.Preset = 2
 					d.coordinated = coordinated
 					const attemptTime = 3 * time.Second
 					retrying := make(chan struct{})
@@ -294,20 +272,15 @@ func TestStopRetriesRefuses(t *testing.T) {
 
 func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
 	for name, test := range map[string]struct {
-		config             saga.Config
-		patience           time.Duration
-		local              bool
-		running, requested bool
+		patience time.Duration
+		local    bool
 	}{
-		"the context ends first":           {patience: time.Second, requested: true},
-		"the context ends, on the replica": {patience: time.Second, local: true, requested: true},
-		"after ten seconds":                {patience: time.Minute, running: true, requested: true},
-		"after ten seconds, preset 2":      {config: saga.Config{Preset: 2}, patience: time.Minute, requested: true},
-		"CompensateOnce":                   {config: saga.Config{CompensateOnce: true}, patience: time.Minute, running: true},
+		"the context ends first":           {patience: time.Second},
+		"the context ends, on the replica": {patience: time.Second, local: true},
+		"after ten seconds":                {patience: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onSQLite(t, func(t *testing.T, d *deployment) {
-				d.config = test.config
 				d.during = func(name string) error {
 					if name == "charge" {
 						time.Sleep(20 * time.Second) // a slow service, on the fake clock
@@ -324,17 +297,11 @@ func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), test.patience)
 				defer cancel()
 				_, err := caller.Compensate(ctx, id, nil)
-				assert.Equal(t, test.running, errors.Is(err, saga.ErrRunning), "%v", err)
-				assert.Equal(t, test.requested, errors.Is(err, saga.ErrUndoRequested), "%v", err)
+				assert.NotErrorIs(t, err, saga.ErrRunning)
+				assert.ErrorIs(t, err, saga.ErrUndoRequested)
 				assert.Equal(t, ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), "%v", err)
-				if test.requested {
-					assert.Equal(t, machine.Succeeded, a.fails(flow, id).Compensation)
-					assert.Equal(t, []string{"charge", "refund"}, d.called())
-					return
-				}
-				assert.Equal(t, 1, d.ownerRows(), "no request is stored")
-				elapse(time.Minute)
-				a.succeeds(flow, id, "shipped")
+				assert.Equal(t, machine.Succeeded, a.fails(flow, id).Compensation)
+				assert.Equal(t, []string{"charge", "refund"}, d.called())
 			})
 		})
 	}
@@ -345,7 +312,6 @@ func TestReplicasDoNotJoinASlowUndoOfAStepInDoubt(t *testing.T) {
 	for _, slowAttempt := range []int{2, machine.MaxAttemptRows + 2} { // in the second case, the attempt reuses a row
 		t.Run(fmt.Sprint("attempt ", slowAttempt), func(t *testing.T) {
 			onSQLite(t, func(t *testing.T, d *deployment) {
-				d.config.Preset = 2
 				var slowEnded atomic.Bool
 				d.during = func(name string) error {
 					if name == "invoice" {
@@ -377,7 +343,7 @@ func TestReplicasDoNotJoinASlowUndoOfAStepInDoubt(t *testing.T) {
 
 func TestTheUndoOfAStepInDoubtIsRetriedAfterACrashDuringAnAttempt(t *testing.T) {
 	onSQLite(t, func(t *testing.T, d *deployment) {
-		d.config = saga.Config{Preset: 2, InvokeTimeout: 40 * time.Second}
+		d.config = saga.Config{InvokeTimeout: 40 * time.Second}
 		d.during = func(name string) error {
 			if n := len(d.callsOf(name)); name == "refund" && n == 2 {
 				time.Sleep(20 * time.Second) // a slow service, on the fake clock

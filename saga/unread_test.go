@@ -384,7 +384,6 @@ func TestUnreadSignalsAfterACrashBetweenAFailedUndoAndTheEnd(t *testing.T) {
 
 func TestRetriesOfAnUndoDoNotRepeatTheWarningOfAnUnreadSignal(t *testing.T) {
 	onSQLite(t, func(t *testing.T, d *deployment) {
-		d.config.Preset = 2
 		d.answer(map[string][]error{"ship": outage(1), "refund": outage(3)})
 		flow := d.chargeAndShip()
 		a := d.open("a", flow)

@@ -100,10 +100,9 @@ func (cmd *command) fieldsKey(signal string) string {
 }
 
 // checkDeadline checks whether the saga would time out before a new wait or timer
-// expires. The code that handles the expiry would then never run. Under preset 2
-// (SettlesSagas), checkDeadline returns an error if the wait is at least as long as
-// the saga's whole timeout. In the other cases of a late expiry it logs a warning,
-// once for each program and wait.
+// expires. The code that handles the expiry would then never run. checkDeadline
+// returns an error if the wait is at least as long as the saga's whole timeout. In
+// the other cases of a late expiry it logs a warning, once for each program and wait.
 func (r *run) checkDeadline(cmd *command) error {
 	if cmd.due.IsZero() {
 		return nil
@@ -118,7 +117,7 @@ func (r *run) checkDeadline(cmd *command) error {
 	if length < r.timeout && cmd.due.Before(deadline) {
 		return nil
 	}
-	if length >= r.timeout && r.SettlesSagas() {
+	if length >= r.timeout {
 		return fmt.Errorf("it may wait for %v, but the saga times out after %v; set a longer Flow.Timeout", length, r.timeout)
 	}
 	waitKey := [2]string{r.program.Key(), cmd.place.Name}

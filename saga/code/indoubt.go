@@ -15,19 +15,14 @@ import (
 // This file handles steps that are "in doubt": they failed with an unknown outcome,
 // so they may have done their work. A saga's function may handle such an error and
 // succeed anyway, for example by charging another card. The first charge may then
-// exist although the application does not expect it. Under preset 2, a set of safe
-// defaults for which SettlesSagas returns true, the engine undoes the step when the
-// saga succeeds. Otherwise it logs a warning.
+// exist although the application does not expect it. So the engine undoes the step
+// when the saga succeeds. If the step has no undo, it logs a warning.
 
-// succeed ends a saga whose function has returned no error. Under preset 2, it first undoes the steps in doubt.
+// succeed ends a saga whose function has returned no error. It first undoes the steps in doubt.
 func (r *run) succeed(ctx context.Context) error {
-	undoFailed := false
-	if r.SettlesSagas() {
-		var err error
-		undoFailed, err = r.undoInDoubt(ctx)
-		if err != nil {
-			return err
-		}
+	undoFailed, err := r.undoInDoubt(ctx)
+	if err != nil {
+		return err
 	}
 	i := r.inst
 	i.Status = machine.Succeeded
@@ -50,7 +45,7 @@ func (r *run) succeed(ctx context.Context) error {
 	for _, row := range r.history.InDoubt() {
 		if r.history.Undo(row) == nil {
 			r.Logger.Warn("saga: it has succeeded, but one of its steps failed with an unknown outcome and was not undone; "+
-				"give the step an undo and use preset 2, or wrap its error with NotDone if it has done nothing",
+				"give the step an undo, or wrap its error with NotDone if it has done nothing",
 				"saga", i.ID, "business_key", i.BusinessKey, "step", row.Name, "key", driver.CallOf(i.ID, row.Name, row.ID, false /* undoes */).Key)
 		}
 	}

@@ -13,15 +13,10 @@ import (
 
 // This file writes a run's batches to the log.
 //
-// Under preset 2, a set of defaults for which SettlesSagas returns true, the saga's
-// function gets the result of a command (such as a step) before that result is in
-// the log. The result is "held", and written in the same batch (atomic write) as the
-// function's next command, so a step costs one write instead of two. This is safe
-// because the function is deterministic and has no side effects outside of steps,
-// and its next step starts only after that batch is written.
-//
-// Without the preset, the result is written first. Earlier releases promised that, and a function with side effects may
-// rely on it.
+// The saga's function gets the result of a command (such as a step) before that result is in the log. The result is
+// "held", and written in the same batch (atomic write) as the function's next command, so a step costs one write instead
+// of two. This is safe because the function is deterministic and has no side effects outside of steps, and its next step
+// starts only after that batch is written.
 
 // maxHold limits how long a held result waits for the next write. That write normally comes within microseconds, unless
 // the function blocks or the coordinator is slow to register a branch. The limit keeps a crash during such a delay from
@@ -37,11 +32,8 @@ type heldResult struct {
 	written chan error
 }
 
-// hold keeps the rows of a result for the next write. Without preset 2, it writes them immediately instead.
+// hold keeps the rows of a result for the next write.
 func (r *run) hold(ctx context.Context, rows []*machine.Row) error {
-	if !r.SettlesSagas() {
-		return r.write(ctx, &machine.Batch{Done: rows})
-	}
 	if err := r.flush(ctx); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -60,33 +59,8 @@ type Config struct {
 	// loses digits beyond 2^53. By default an integer is decoded as an int64. The setting does not change the types of
 	// a state machine's variables.
 	FloatNumbers bool
-	// Preset selects a set of safe defaults. Use 2, under which the engine:
-	//
-	//   - undoes the steps in doubt (failed steps that may have done their work) when their saga succeeds;
-	//   - retries failed undos even without a coordinator, provided that the Store supports notices (stored tasks),
-	//     which sagalog.Memory does not;
-	//   - refuses a wait that is not shorter than its saga's timeout;
-	//   - logs the result of a step together with the start of the next step, which saves round trips.
-	//
-	// Preset 1 does none of these. The default is the preset of the Coordinator's client, or no preset.
+	// Preset has no effect.
 	Preset int
-	// CompensateOnce limits Engine.Compensate to a single attempt within the call, as in release 0.4.0. It then returns
-	// ErrRunning for a saga that another process runs, instead of storing a request to undo it, and the engine does not
-	// retry a failed compensation of a saga that had succeeded.
-	CompensateOnce bool
-}
-
-// settlesSagas reports whether the configured preset includes the safeguard preset.SettledSagas, which preset 2
-// introduces. See Config.Preset.
-func (c *Config) settlesSagas() (bool, error) {
-	safeguards, err := preset.Numbered(c.Preset)
-	if err != nil {
-		return false, fmt.Errorf("saga: Config.Preset: %w", err)
-	}
-	if client, ok := c.Coordinator.(preset.Provider); ok && c.Preset == 0 {
-		safeguards = client.Safeguards()
-	}
-	return safeguards.Has(preset.SettledSagas), nil
 }
 
 func (c *Config) applyDefaults() error {

@@ -24,8 +24,6 @@ import (
 // the saga later or releases it, so that another node can adopt it.
 type Driver struct {
 	Config
-	// settlingEnabled is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
-	settlingEnabled bool
 	// warnedStarts is the set of names for which warnIfInTransaction has logged.
 	warnedStarts sync.Map
 	// rowCounter is the counter that makes the ids from RowID unique.
@@ -101,19 +99,14 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	settlingEnabled, err := cfg.settlesSagas()
-	if err != nil {
-		return nil, err
-	}
 	d := &Driver{
-		Config:          cfg,
-		settlingEnabled: settlingEnabled,
-		definitions:     map[string]sagalog.Definition{},
-		running:         map[string]*Life{},
-		refused:         map[string]error{},
-		idle:            map[string]time.Time{},
-		releasing:       make(chan struct{}, 1),
-		closingCh:       make(chan struct{}),
+		Config:      cfg,
+		definitions: map[string]sagalog.Definition{},
+		running:     map[string]*Life{},
+		refused:     map[string]error{},
+		idle:        map[string]time.Time{},
+		releasing:   make(chan struct{}, 1),
+		closingCh:   make(chan struct{}),
 	}
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
@@ -140,9 +133,6 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	}
 	return d, nil
 }
-
-// SettlesSagas reports whether the behaviour of preset 2 is enabled. See Config.Preset.
-func (d *Driver) SettlesSagas() bool { return d.settlingEnabled }
 
 // closeGrace is how long Close waits for cancelled calls to return, and for their sagas to be released.
 const closeGrace = time.Second

@@ -20,9 +20,9 @@ import (
 //
 //   - A saga was being undone after its success had already ended its global transaction. The
 //     notice is the Unreported notice, which asks for the saga's end to be reported.
-//   - Under preset 2, the engine has no coordinator. The notice is of the kind RetryUndo.
-//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone. A
-//     step in doubt has failed, but may have done its work. The notice is RetryUndo too.
+//   - The engine has no coordinator. The notice is of the kind RetryUndo.
+//   - A saga has succeeded, and one of its steps in doubt could not be undone. A step in doubt has failed, but may
+//     have done its work. The notice is RetryUndo too.
 
 // The delay between two attempts doubles from firstRetryDelay to maxRetryDelay. The maximum is the same as for a
 // coordinator with default settings.
@@ -34,8 +34,7 @@ const (
 // retriesWithoutCoordinator reports whether an ending saga has a failed compensation that the nodes must retry because
 // there is no coordinator.
 func (d *Driver) retriesWithoutCoordinator(i *machine.Instance) bool {
-	attemptsOnlyOnce := d.CompensateOnce && i.Status == machine.Succeeded
-	return d.settlingEnabled && d.Coordinator == nil && compensationFailed(i.Compensation) && !attemptsOnlyOnce
+	return d.Coordinator == nil && compensationFailed(i.Compensation)
 }
 
 // statusReader is an optional extension of Coordinator that queries the status of a transaction. The response to Report
@@ -55,7 +54,7 @@ func failedAfterSuccess(i *machine.Instance, notices ...machine.Notice) bool {
 // an operator may have stopped the retries there to repair the data by hand.
 func (d *Driver) coordinatorLeavesRetry(ctx context.Context, r endReport) (bool, error) {
 	reader, ok := d.Coordinator.(statusReader)
-	if !ok || !r.failedAfterSuccess || d.CompensateOnce {
+	if !ok || !r.failedAfterSuccess {
 		return false, nil
 	}
 	status, err := reader.Status(ctx, r.xid)

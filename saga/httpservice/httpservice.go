@@ -5,7 +5,7 @@
 //
 //	invoker := httpservice.New(httpservice.Config{Services: map[string]string{"stock": "http://stock.internal"}})
 //	engine, err := saga.Open(ctx, saga.Config{
-//		Store: store, Preset: 2, Invokers: map[string]saga.Invoker{"http": invoker},
+//		Store: store, Invokers: map[string]saga.Invoker{"http": invoker},
 //	})
 //
 // A response with a status other than 2xx becomes an error, such as "HTTP 409", which a state's Catch and Retry can

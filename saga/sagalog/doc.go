@@ -5,7 +5,7 @@
 //
 //	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: "orders-1"})
 //	…
-//	engine, err := saga.Open(ctx, saga.Config{Store: store, Preset: 2})
+//	engine, err := saga.Open(ctx, saga.Config{Store: store})
 //
 // Each process needs its own Config.Node, which must stay the same after a restart. To shut down, close the engine
 // first, then the store, and then the database. [SQL.Purge] deletes old sagas. [NewMemory] and [Snapshot] are for

@@ -32,7 +32,7 @@ func runReplica(ctx context.Context, db *sql.DB, listener net.Listener, cfg repl
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
-	engine, err := saga.Open(ctx, saga.Config{Store: store, Preset: 2})
+	engine, err := saga.Open(ctx, saga.Config{Store: store})
 	if err != nil {
 		return err
 	}

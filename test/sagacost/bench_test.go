@@ -17,7 +17,6 @@ var (
 	durationFlag = flag.Duration("duration", 3*time.Second, "how long BenchmarkSagas starts new sagas in each measurement")
 	delaysFlag   = flag.String("delays", "0,1ms,40ms", "comma-separated delays that BenchmarkSagas adds to each round trip")
 	callersFlag  = flag.String("callers", "1,32", "comma-separated numbers of concurrent callers for BenchmarkSagas")
-	presetFlag   = flag.Int("preset", 2, "the preset of the engine in BenchmarkSagas; 0 for none")
 )
 
 // BenchmarkSagas compares Qiao's sagas with the minimal logged saga, and prints a Markdown table.
@@ -65,7 +64,6 @@ func compare(b *testing.B, s server, delay time.Duration, callers int) (minimal,
 	minimalShop.checkMinimalSagas()
 
 	qiaoShop := openShop(openDurableDatabase(b, s), callers)
-	qiaoShop.preset = *presetFlag
 	qiao = qiaoShop.measure(qiaoShop.qiaoSaga(), delay)
 	qiaoShop.checkQiaoSagas()
 	return minimal, qiao

@@ -37,8 +37,6 @@ type database struct {
 	// log and steps have the default pool settings of database/sql.
 	log, steps          *sql.DB
 	logRelay, stepRelay *slowdb.Relay
-	// preset is the saga.Config.Preset of the engines.
-	preset int
 }
 
 func openDatabase(t testing.TB, s server) *database {

@@ -131,14 +131,14 @@ func (s *shop) qiaoSaga() placeFunc {
 // undoNothing makes a step compensable, as the steps of a real order are. No step fails here, so it is never called.
 func undoNothing(context.Context, int64) error { return nil }
 
-// openEngine creates the log's tables and opens an engine with the database's preset and no coordinator.
+// openEngine creates the log's tables and opens an engine without a coordinator.
 func (d *database) openEngine(flow saga.Registrable) *saga.Engine {
 	t, ctx := d.t, d.t.Context()
 	require.NoError(t, sagalog.CreateTables(ctx, d.admin))
 	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: d.log})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
-	engine, err := saga.Open(ctx, saga.Config{Store: store, Preset: d.preset})
+	engine, err := saga.Open(ctx, saga.Config{Store: store})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -5,7 +5,6 @@ package sagacost
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -28,13 +27,7 @@ const (
 
 func forEachDatabase(t *testing.T, test func(*testing.T, *database)) {
 	for _, server := range servers {
-		for _, preset := range []int{0, 2} {
-			t.Run(fmt.Sprintf("%s/preset=%d", server.name, preset), func(t *testing.T) {
-				d := openDatabase(t, server)
-				d.preset = preset
-				test(t, d)
-			})
-		}
+		t.Run(server.name, func(t *testing.T) { test(t, openDatabase(t, server)) })
 	}
 }
 
