@@ -286,7 +286,7 @@ chart: ## check the Helm chart, and render its examples into charts/rendered for
 	go -C script/chart build -tags helm -o ../../bin/render .
 	bin/render
 
-compat: ## run Java clients of all versions against Qiao's and Java's coordinators, and regenerate test/compat/README.md (needs Maven, takes half an hour)
+compat: ## run Java clients of all versions against Qiao's and Java's coordinators, and regenerate test/javatc/COMPAT.md (needs Maven, takes half an hour)
 	go test -count=1 -v -timeout 90m ./test/javatc -run $(call tests-in,$(COMPAT_FILES)) -clients all -processes all -coordinators qiao,java -rewrite
 	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -skip $(call tests-in,$(STARTER_FILES) $(COMPAT_FILES) $(BESIDE_FILES)) -long
 	go -C client/dubbo test -count=1 -v -timeout 90m ./internal/dubbojava -long

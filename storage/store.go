@@ -95,16 +95,6 @@ func SharesLocks(s Store) bool {
 	return ok && sharer.SharesLocks()
 }
 
-// ReadTracker is implemented by a Store whose coordinator may fail over to a node of an older release.
-//
-// A coordinator can remember in memory which rows a transaction has read, to check the transaction's later overwrites.
-// A node of an older release would not know that transactions rely on that memory, and would accept their overwrites
-// unchecked.
-type ReadTracker interface {
-	// TracksReads reports whether all nodes run a release that supports the tracking of reads.
-	TracksReads() bool
-}
-
 // Store is the durable storage of a coordinator's transactions and row locks. All methods are safe for concurrent use.
 type Store interface {
 	// Load returns a transaction's state after its last applied Batch. For an unknown transaction, it returns the zero

@@ -100,12 +100,8 @@ func sequenceOf(x string) int64 {
 }
 
 // tracksReads reports whether this node can serve ext.CheckRead. The node must see every rollback, which excludes a
-// shared store. In a cluster, every possible next leader must also be new enough to refuse the overwrites that it
-// cannot check.
-func (c *Coordinator) tracksReads() bool {
-	cluster, replicated := c.cfg.Store.(storage.ReadTracker)
-	return !c.sharesStore() && (!replicated || cluster.TracksReads())
-}
+// shared store.
+func (c *Coordinator) tracksReads() bool { return !c.sharesStore() }
 
 // isTracked reports whether some coordinator may remember the reads of an open transaction. On a shared store, that is
 // the case only if an elected node has begun it. The queries of other transactions lock their rows until the end.

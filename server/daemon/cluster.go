@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -65,8 +64,6 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 // election adapts the replicated store to the lead.Election interface.
 type election struct {
 	store *replica.Store
-	// legacy supplies the leader's address during an upgrade, while nodes of an earlier release lead.
-	legacy *legacyLeader
 }
 
 func (e election) Lead(ctx context.Context) (lead.Term, error) {
@@ -79,7 +76,7 @@ func (e election) Lead(ctx context.Context) (lead.Term, error) {
 
 func (e election) Leader() (string, <-chan struct{}) {
 	leader, changed := e.store.Leader()
-	return cmp.Or(leader.Address, e.legacy.address()), changed
+	return leader.Address, changed
 }
 
 // joinCluster sets up the server as a node of a Raft cluster. Its decider, the
@@ -88,8 +85,7 @@ func (e election) Leader() (string, <-chan struct{}) {
 //
 // base is the template for the configuration of each term's coordinator.
 func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config) {
-	s.legacyLeader = &legacyLeader{store: store, logger: s.logger}
-	s.routeBy(election{store, s.legacyLeader}, func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
+	s.routeBy(election{store}, func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
 		if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
 			return nil, err
 		}

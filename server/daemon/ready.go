@@ -40,8 +40,6 @@ func (s *coordinatorServer) ready() error {
 	}
 	role := s.node.Role()
 	switch {
-	case role.Leader == "" && s.legacyLeader.address() != "":
-		return nil // Nodes of an earlier release lead. This node can only forward requests until the next node is upgraded.
 	case s.node.Recovering():
 		return errors.New("this node is recovering (cluster.recover), and waits for the other nodes")
 	case role.Leader == "" && s.node.Outside():
@@ -79,8 +77,6 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 		leader, _ := s.node.Leader()
 		leaderlessFor := now.Sub(leaderLastSeen).Round(time.Second)
 		switch {
-		case s.legacyLeader.address() != "":
-			leaderLastSeen = now
 		case leader.Name != "":
 			if alarm.End() {
 				s.logger.Info("the cluster has a leader again", "leader", leader.Name, "after", leaderlessFor)

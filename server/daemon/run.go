@@ -104,9 +104,8 @@ type coordinatorServer struct {
 	runRouter func(context.Context)
 	// elector is nil without store.elect.
 	elector *elected.Elector
-	// node is the replicated store. It and the next two fields are set only in a Raft cluster.
-	node         *replica.Store
-	legacyLeader *legacyLeader
+	// node is the replicated store. It and the next field are set only in a Raft cluster.
+	node *replica.Store
 	// resign transfers the leadership to another node.
 	resign func(context.Context) error
 	// unfinishedCopyErr is set while this node leads a store into which "qiao store
@@ -509,7 +508,6 @@ func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener)
 		s.work.Go(func() { s.catchUp(background) })
 		s.work.Go(func() { s.watchLeader(background) })
 		s.work.Go(func() { s.watchDisk(background) })
-		s.work.Go(func() { s.legacyLeader.follow(background, s.clientForNodes()) })
 	}
 	s.work.Go(func() { s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, s.undoDays) })
 	return background

@@ -13,14 +13,13 @@ import (
 // Opening is the prefix of every connection between nodes. The server's listener passes connections that start with its
 // first word, "qiao-raft", to Links.Serve.
 //
-// The number is the protocol version. Releases with log format 1 speak version 1, which is a different protocol. Nodes
-// with different versions refuse each other, and both log the reason.
+// The number is the protocol version. Nodes with log format 1 speak version 1, which is a different protocol.
 const Opening = "qiao-raft 2 "
 
+// A node with log format 1 is recognized only to tell its operator how to upgrade.
 const (
-	// EarlierOpening is the connection prefix of releases with log format 1.
-	EarlierOpening = "qiao-raft 1 "
-	earlierRefusal = "refused: " // earlierRefusal is the prefix of those releases' reply to any other protocol version.
+	format1Opening = "qiao-raft 1 "
+	format1Refusal = "refused: " // the prefix of a refusal in protocol version 1
 )
 
 // Member identifies a node of the cluster by the name and address that operators gave it.
@@ -47,14 +46,9 @@ type Hello struct {
 	Duty    Duty          `json:"duty,omitempty"`
 	// Process is a random id of the running process. It distinguishes two processes that claim to be the same node.
 	Process string `json:"process"`
-	// SharedLocks reports whether the node can read entries and snapshots that contain shared row locks.
-	SharedLocks bool `json:"sharedLocks,omitempty"`
-	// LockGroups reports whether the node can also read entries and snapshots that contain named lock groups.
-	LockGroups bool `json:"lockGroups,omitempty"`
-	// TracksReads reports whether the node, when it leads, checks the writes of transactions against their reads.
-	TracksReads bool `json:"tracksReads,omitempty"`
+	features
 	// Applied is the index of the last entry that the node has applied. HasLeader reports whether the node is the
-	// leader or has recently heard from one. Earlier releases send neither field.
+	// leader or has recently heard from one.
 	Applied   uint64 `json:"applied,omitempty"`
 	HasLeader bool   `json:"hasLeader,omitempty"`
 
@@ -70,6 +64,18 @@ type Hello struct {
 	// not received any of the log yet.
 	Voters map[string]uint64 `json:"voters,omitempty"`
 }
+
+// features lists the abilities that a node must announce to be admitted. Links sets them in its own Hello.
+type features struct {
+	// SharedLocks reports whether the node can read entries and snapshots that contain shared row locks.
+	SharedLocks bool `json:"sharedLocks,omitempty"`
+	// LockGroups reports whether the node can also read entries and snapshots that contain named lock groups.
+	LockGroups bool `json:"lockGroups,omitempty"`
+	// TracksReads reports whether the node, when it leads, checks the writes of transactions against their reads.
+	TracksReads bool `json:"tracksReads,omitempty"`
+}
+
+var allFeatures = features{SharedLocks: true, LockGroups: true, TracksReads: true}
 
 // Duty is the mode in which a node runs. A node either serves transactions, or takes part in copying the cluster's
 // whole store from or to another store.
@@ -121,12 +127,16 @@ var (
 	ErrCopy = errors.New("its data directory is a copy")
 	// ErrStranger is wrapped by the error with which Node.Admit refuses a node that is not a member of the cluster.
 	ErrStranger = errors.New("not a member of the cluster")
-	// ErrEarlier means that the other node runs a release with log format 1. The two nodes cannot replicate to each
-	// other or vote for each other.
-	ErrEarlier = errors.New("it runs an earlier release, and has no part in this node's log until it is upgraded, too")
 	// ErrUnheard means that the first attempt to reach the other node is still in progress.
 	ErrUnheard = errors.New("has not been heard from yet")
+	// errTooOld means that the other node has log format 1, or lacks one of the features.
+	errTooOld = errors.New("runs a release of Qiao that is too old")
 )
+
+// tooOld returns the reason to refuse the named node because of its release.
+func tooOld(node string) error {
+	return fmt.Errorf("node %.64s %w: stop all nodes of the cluster, upgrade them, and start them on their data directories (docs/upgrading.md)", node, errTooOld)
+}
 
 // refusalError builds the error that a caller returns when the reply, theirs, rejects its connection.
 func (mine *Hello) refusalError(theirs *Hello) error {
@@ -155,6 +165,8 @@ func (mine *Hello) check(theirs *Hello) error {
 		return fmt.Errorf("the caller belongs to cluster %.64q, and this node to %q", theirs.Cluster, mine.Cluster)
 	case theirs.ID == 0 || len(theirs.Log) > maxLogNameBytes:
 		return errors.New("the caller does not say who it is")
+	case theirs.features != allFeatures:
+		return tooOld(theirs.Name)
 	case theirs.To != mine.Name:
 		return fmt.Errorf("the caller wants node %.64q, and this is %s: the address is in the wrong place of the list of nodes", theirs.To, mine.Name)
 	case theirs.Timeout != mine.Timeout:
@@ -180,15 +192,15 @@ func writeHello(nc net.Conn, prefix string, h *Hello) error {
 	return err
 }
 
-// readReply reads the called node's reply to the handshake.
-func readReply(nc net.Conn) (h Hello, err error) {
+// readReply reads the reply to the handshake from the called node, whose name is node.
+func readReply(nc net.Conn, node string) (h Hello, err error) {
 	// The temporary buffer loses no data, because the other node sends nothing more until it gets a request.
 	line, err := bufio.NewReader(nc).ReadSlice('\n')
 	if err != nil {
 		return h, invalidReply(err)
 	}
-	if bytes.HasPrefix(line, []byte(earlierRefusal)) {
-		return h, ErrEarlier
+	if bytes.HasPrefix(line, []byte(format1Refusal)) {
+		return h, tooOld(node)
 	}
 	if err := json.Unmarshal(line, &h); err != nil {
 		return h, invalidReply(err)
@@ -201,21 +213,21 @@ func invalidReply(err error) error {
 	return fmt.Errorf("it does not answer as a node of a cluster (is TLS set on one of the nodes only?): %w", err)
 }
 
-// readCaller reads the caller's Hello from a new connection. If the caller runs an earlier release, readCaller sends it
-// a refusal in that release's format and returns an error that wraps ErrEarlier.
-func (mine *Hello) readCaller(nc net.Conn, in *bufio.Reader) (h Hello, err error) {
+// readCaller reads the caller's Hello from a new connection. If the caller has log format 1, readCaller refuses it in
+// that format's protocol, so that both nodes log the reason.
+func readCaller(nc net.Conn, in *bufio.Reader) (h Hello, err error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil {
 		return h, invalidOpening(err)
 	}
-	if bytes.HasPrefix(line, []byte(EarlierOpening)) {
+	if bytes.HasPrefix(line, []byte(format1Opening)) {
 		caller := "?"
 		if words := bytes.Fields(line); len(words) > 4 {
 			caller = string(words[4]) // in protocol version 1, the fifth word is the caller's name
 		}
-		// If this write fails, the caller will dial again.
-		_, _ = fmt.Fprintf(nc, "%snode %s runs a later release, and has no part in the log of node %.64s until that is upgraded, too\n", earlierRefusal, mine.Name, caller)
-		return h, fmt.Errorf("node %.64s was refused: %w", caller, ErrEarlier)
+		refusal := tooOld(caller)
+		_, _ = fmt.Fprintf(nc, "%s%v\n", format1Refusal, refusal) // If this write fails, the caller will dial again.
+		return h, refusal
 	}
 	text, hasOpening := bytes.CutPrefix(line, []byte(Opening))
 	if !hasOpening {

@@ -106,8 +106,11 @@ func (k *link) run(ctx context.Context) {
 		if !warned && time.Since(lastContact) > ioTimeout && ctx.Err() == nil {
 			warned = true
 			warning := "another node of the cluster does not answer"
-			if errors.Is(err, ErrRefused) {
+			switch {
+			case errors.Is(err, ErrRefused):
 				warning = "another node of the cluster refuses this one"
+			case errors.Is(err, errTooOld):
+				warning = "another node of the cluster must be upgraded"
 			}
 			k.owner.logger.Warn(warning, "node", k.peer.Name, "address", k.peer.Address, "reason", err)
 		}
@@ -146,9 +149,6 @@ func (k *link) recordStatus(theirs *Hello, away error) {
 		k.peer.ID = theirs.ID
 		k.peer.Log = theirs.Log
 		k.peer.Duty = theirs.Duty
-		k.peer.SharedLocks = theirs.SharedLocks
-		k.peer.LockGroups = theirs.LockGroups
-		k.peer.TracksReads = theirs.TracksReads
 	}
 	for len(k.queue) > 0 {
 		l.reportLostSnapshot(<-k.queue)

@@ -94,12 +94,10 @@ type Peer struct {
 	Away error
 	// Excludes is true if the node has replied that the local node is not a member of the cluster.
 	Excludes bool
-	// ID and the following fields up to TracksReads come from the node's Hello in the last handshake that it accepted.
-	ID                      uint64
-	Log                     string
-	Duty                    Duty
-	SharedLocks, LockGroups bool
-	TracksReads             bool
+	// ID, Log and Duty come from the node's Hello in the last handshake that it accepted.
+	ID   uint64
+	Log  string
+	Duty Duty
 	// Calls is the number of connections from the node to the local node.
 	Calls int
 }
@@ -187,6 +185,7 @@ func (l *Links) hello(to string) Hello {
 	h := l.node.Hello()
 	h.Process = l.process
 	h.To = to
+	h.features = allFeatures
 	return h
 }
 
@@ -240,12 +239,15 @@ func callHandshake(nc net.Conn, mine *Hello) (Hello, error) {
 	if err := writeHello(nc, Opening, mine); err != nil {
 		return Hello{}, err
 	}
-	theirs, err := readReply(nc)
+	theirs, err := readReply(nc, mine.To)
 	if err != nil {
 		return theirs, err
 	}
 	if theirs.Refused != "" {
 		return theirs, mine.refusalError(&theirs)
+	}
+	if theirs.features != allFeatures {
+		return Hello{}, tooOld(mine.To)
 	}
 	return theirs, nc.SetDeadline(time.Time{})
 }
@@ -304,7 +306,7 @@ func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 		return nil, err
 	}
 	mine := l.hello("")
-	theirs, err := mine.readCaller(nc, in)
+	theirs, err := readCaller(nc, in)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ import (
 
 func TestStrangersAreToldWhy(t *testing.T) {
 	mine := Hello{Member: Member{Name: "a"}, Cluster: "shop", ID: 1, Log: "L", Timeout: time.Second, Process: "p"}
-	friend := Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L", Timeout: time.Second, Process: "q", To: "a"}
+	friend := Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L", Timeout: time.Second, Process: "q", To: "a", features: allFeatures}
 	require.NoError(t, mine.check(&friend))
 	for _, test := range []struct {
 		change func(*Hello)
@@ -34,6 +34,9 @@ func TestStrangersAreToldWhy(t *testing.T) {
 		{func(h *Hello) { h.Name = "a" }, "another process is node a of cluster shop as well"},
 		{func(h *Hello) { h.ID = 1 }, "node b has a copy of this node's data directory"},
 		{func(h *Hello) { h.ID = 0 }, "does not say who it is"},
+		{func(h *Hello) { h.SharedLocks = false }, "node b runs a release of Qiao that is too old"},
+		{func(h *Hello) { h.LockGroups = false }, "node b runs a release of Qiao that is too old"},
+		{func(h *Hello) { h.TracksReads = false }, "node b runs a release of Qiao that is too old"},
 	} {
 		stranger := friend
 		test.change(&stranger)
@@ -92,8 +95,8 @@ func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 		ours, theirs := net.Pipe()
 		served := make(chan error, 1)
 		go func() { served <- l.Serve(theirs) }()
-		require.NoError(t, writeHello(ours, Opening, &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Timeout: time.Second, To: "a"}))
-		answer, err := readReply(ours)
+		require.NoError(t, writeHello(ours, Opening, &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Timeout: time.Second, To: "a", features: allFeatures}))
+		answer, err := readReply(ours, "a")
 		require.NoError(t, err)
 		require.Empty(t, answer.Refused)
 		require.NoError(t, <-served)
@@ -113,9 +116,11 @@ func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 	}
 }
 
-// A node with log format 1 and a current node refuse each other, and both get the reason.
-func TestEarlierReleasesAreRefused(t *testing.T) {
-	l := New(&fakeNode{got: make(chan quorum.Message, 9)}, nil, slog.New(slog.DiscardHandler))
+const upgradeNodeB = "node b runs a release of Qiao that is too old: stop all nodes of the cluster, upgrade them, and start them on their data directories (docs/upgrading.md)"
+
+// A caller with log format 1 is refused in its own protocol, so that both nodes log the reason.
+func TestACallerOfFormat1IsRefused(t *testing.T) {
+	l := New(&fakeNode{}, nil, slog.New(slog.DiscardHandler))
 	defer l.Close()
 	ours, theirs := net.Pipe()
 	served := make(chan error, 1)
@@ -124,17 +129,35 @@ func TestEarlierReleasesAreRefused(t *testing.T) {
 	require.NoError(t, err)
 	line, err := bufio.NewReader(ours).ReadString('\n')
 	require.NoError(t, err)
-	require.Equal(t, "refused: node a runs a later release, and has no part in the log of node b until that is upgraded, too\n", line)
-	err = <-served
-	require.ErrorIs(t, err, ErrEarlier)
-	require.ErrorContains(t, err, "node b was refused")
+	require.Equal(t, "refused: "+upgradeNodeB+"\n", line)
+	require.EqualError(t, <-served, upgradeNodeB)
+}
 
-	ours, theirs = net.Pipe()
-	go func() {
-		_, _ = fmt.Fprintln(theirs, `refused: it speaks version "2" of the protocol between nodes, this one version 1`)
-	}()
-	_, err = readReply(ours)
-	require.ErrorIs(t, err, ErrEarlier)
+// A node announces all features, and keeps a connection that it has dialed only if the other node does so too.
+func TestACalledNodeMustHaveAllFeatures(t *testing.T) {
+	const announced = `"sharedLocks":true,"lockGroups":true,"tracksReads":true`
+	for reply, admitted := range map[string]bool{
+		`{"name":"b","id":2,` + announced + `}`:                                            true,
+		`{"name":"b","id":2,"sharedLocks":true,"lockGroups":true}`:                         false,
+		`refused: it speaks version "2" of the protocol between nodes, this one version 1`: false,
+	} {
+		ours, theirs := net.Pipe()
+		sent := make(chan string, 1)
+		go func() {
+			line, _ := bufio.NewReader(theirs).ReadString('\n')
+			sent <- line
+			_, _ = fmt.Fprintln(theirs, reply)
+		}()
+		l := New(&fakeNode{}, func(context.Context, string, string) (net.Conn, error) { return ours, nil }, slog.New(slog.DiscardHandler))
+		_, err := l.Ask(t.Context(), Member{Name: "b"}, Serve)
+		l.Close()
+		require.Contains(t, <-sent, announced)
+		if admitted {
+			require.NoError(t, err)
+		} else {
+			require.EqualError(t, err, upgradeNodeB)
+		}
+	}
 }
 
 // slowConn records the size of the largest write, which would have to finish within one timeout.
@@ -208,7 +231,7 @@ func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 		aside := <-calls // the entry has not been read yet, so its write is blocked
 		_, err := bufio.NewReader(aside).ReadSlice('\n')
 		require.NoError(t, err)
-		require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L"}))
+		require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L", features: allFeatures}))
 		beats := bufio.NewReader(aside)
 		in := bufio.NewReader(theirs)
 		for range 3 {

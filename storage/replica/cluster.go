@@ -155,13 +155,13 @@ type linksAdapter Store
 
 var _ links.Node = (*linksAdapter)(nil)
 
-// Hello returns this node's handshake: its identity, the features that it supports, and its progress.
+// Hello returns this node's handshake: its identity and its progress.
 func (p *linksAdapter) Hello() links.Hello {
 	id := p.dir.identity()
 	c := p.config.Cluster
 	return links.Hello{
 		Member: c.self(), Cluster: c.Name, ID: id.raftID(), Log: id.Log, Timeout: c.ElectionTimeout, Duty: c.Duty,
-		SharedLocks: true, LockGroups: true, TracksReads: true, Applied: p.applied.Load(), HasLeader: p.hasLeader.Load(),
+		Applied: p.applied.Load(), HasLeader: p.hasLeader.Load(),
 	}
 }
 

@@ -30,6 +30,7 @@ type node struct {
 	links.Member
 	t         testing.TB
 	dir       string
+	cluster   string // the cluster's name; empty means "test"
 	duty      replica.Duty
 	recovers  bool
 	reserve   int64         // disk space to keep free; 0 means no reserve
@@ -78,7 +79,7 @@ func (n *node) get() *replica.Store {
 
 func (n *node) start(members ...links.Member) {
 	s, err := replica.Open(replica.Config{Dir: n.dir, ReserveBytes: cmp.Or(n.reserve, -1), SegmentBytes: 16 << 10, SnapshotBytes: 40 << 10, Logger: slog.New(slog.NewTextHandler(cmp.Or(n.log, n.t.Output()), nil)),
-		Cluster: &replica.Cluster{Name: "test", Self: n.Name, Members: members, ElectionTimeout: cmp.Or(n.election, time.Second), Duty: n.duty, Recover: n.recovers, Dial: n.dial}})
+		Cluster: &replica.Cluster{Name: cmp.Or(n.cluster, "test"), Self: n.Name, Members: members, ElectionTimeout: cmp.Or(n.election, time.Second), Duty: n.duty, Recover: n.recovers, Dial: n.dial}})
 	require.NoError(n.t, err)
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -27,10 +27,13 @@ import (
 
 // format1Dir unpacks the format 1 directory of a standalone server, and returns its path. The snapshot ends with entry
 // 264, and the log with entry 305.
-func format1Dir(t *testing.T) string {
+func format1Dir(t *testing.T) string { return UnpackFormat1(t, "snapshot.tar.zst") }
+
+// UnpackFormat1 unpacks an archive from the test data of package format1 into a new directory, and returns its path.
+func UnpackFormat1(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
-	packed, err := os.Open("../format1/testdata/snapshot.tar.zst")
+	packed, err := os.Open(filepath.Join("../format1/testdata", name))
 	require.NoError(t, err)
 	defer packed.Close()
 	decoder, err := zstd.NewReader(packed)

@@ -32,11 +32,6 @@ type Machine struct {
 	// backgroundMinBatches and spawn are set by ApplyInBackground.
 	backgroundMinBatches int
 	spawn                func(func())
-	// exclusiveOnly is true if some node may be too old to decode shared locks. lockGroupsDisabled is true if some node
-	// may be too old to decode named lock groups. See features.go.
-	exclusiveOnly, lockGroupsDisabled atomic.Bool
-	// readsUntracked is true if some node may be too old to check writes against reads when it becomes the leader.
-	readsUntracked atomic.Bool
 
 	// batches counts the requests that were written successfully, and entries counts the applied entries. applied is
 	// the index of the last applied entry.

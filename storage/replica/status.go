@@ -113,15 +113,12 @@ func (s *Store) currentView() View {
 			v.Names[id] = n.Value
 		}
 	}
-	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().raftID(), SharedLocks: true, LockGroups: true, TracksReads: true})
-
-	// A feature is enabled only if the log records that all nodes support it, and no node is known to lack it now.
-	v.sharingNoted = s.state.Note(noteSharedLocks, "") != ""
-	v.groupsNoted = s.state.Note(noteLockGroups, "") != ""
-	v.readsNoted = s.state.Note(noteTracksReads, "") != ""
-	s.readsUntracked.Store(!v.readsNoted || v.anyNodeLacks(tracksReads))
-	s.lockGroupsDisabled.Store(!v.groupsNoted || v.anyNodeLacks(supportsLockGroups))
-	s.exclusiveOnly.Store(!v.sharingNoted || v.anyNodeLacks(supportsSharedLocks))
+	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().raftID()})
+	for _, kind := range featureNotes {
+		if s.state.Note(kind, "") == "" {
+			v.unnotedFeatures = append(v.unnotedFeatures, kind)
+		}
+	}
 
 	for _, p := range v.peers {
 		hasLeaderID := p.ID != 0 && p.ID == raftStatus.Leader

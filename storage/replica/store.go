@@ -176,9 +176,6 @@ func Open(config Config) (*Store, error) {
 		s.links = links.New((*linksAdapter)(s), config.Cluster.Dial, config.Logger)
 		s.links.Follow(s.currentView().Wanted, config.Cluster.Members)
 		s.running.Go(s.watchMembers)
-		for _, m := range config.Cluster.Members {
-			s.running.Go(func() { s.sendLegacyHeartbeats(m) })
-		}
 		s.running.Go(s.detectDuplicateNode)
 	}
 	if config.ReserveBytes > 0 {

@@ -38,10 +38,7 @@ type View struct {
 	settled         bool         // the voters know of the last membership change: see quorum.Node.Settled
 	peers           []links.Peer // the nodes to which this node keeps links, and this node
 	leader          Member       // zero if no leader is known
-
-	sharingNoted bool // the log records that all nodes support shared locks
-	groupsNoted  bool // the log records that all nodes support lock groups
-	readsNoted   bool // the log records that all nodes support the tracking of reads
+	unnotedFeatures []string     // the featureNotes that the log lacks
 }
 
 // wants reports whether operators want the named node in the cluster.
@@ -87,9 +84,8 @@ func (v *View) members() (all []Member) {
 	return all
 }
 
-// missingNotes returns the notes about the cluster that the log lacks: members, directories, and features that all
-// nodes support. The caller must write them in one entry, because a leader that found only some of the members in the
-// log would remove the rest.
+// missingNotes returns the notes about the cluster that the log lacks: members, directories and features. The caller
+// must write them in one entry, because a leader that found only some of the members in the log would remove the rest.
 //
 // It also adds the new directories to v.Names. It clones that map first, because other goroutines read copies of the
 // view.
@@ -117,14 +113,8 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 		}
 	}
 
-	if !v.readsNoted && v.allMembersSupport(tracksReads) {
-		notes = append(notes, storage.Note{Kind: noteTracksReads, Value: "1"})
-	}
-	if !v.groupsNoted && v.allMembersSupport(supportsLockGroups) {
-		notes = append(notes, storage.Note{Kind: noteLockGroups, Value: "1"})
-	}
-	if !v.sharingNoted && v.allMembersSupport(supportsSharedLocks) {
-		notes = append(notes, storage.Note{Kind: noteSharedLocks, Value: "1"})
+	for _, kind := range v.unnotedFeatures {
+		notes = append(notes, storage.Note{Kind: kind, Value: "1"})
 	}
 	return notes
 }

@@ -22,11 +22,11 @@ var (
 	coordinatorsFlag = flag.String("coordinators", kindQiao, "the coordinators to run them on: qiao, java, or qiao,java")
 	processesFlag    = flag.String("processes", "2.6.0", "the versions that also show what more processes of an application see, or all")
 	onlyFlag         = flag.String("only", "", "carry out, and compare or keep, only the steps whose name contains this")
-	rewrite          = flag.Bool("rewrite", false, "keep what is seen, and print test/compat/README.md anew")
+	rewrite          = flag.Bool("rewrite", false, "keep what is seen, and print test/javatc/COMPAT.md anew")
 )
 
 // TestClients runs the scenario, and compares the clients' observations with the stored observations from which
-// test/compat/README.md is generated. It fails if a reply, an error code, a status, the order of calls, or the process
+// test/javatc/COMPAT.md is generated. It fails if a reply, an error code, a status, the order of calls, or the process
 // that gets a phase-two request has changed.
 func TestClients(t *testing.T) {
 	testenv.NeedJava(t)
@@ -73,5 +73,5 @@ func (r *run) compare(kind string) {
 		return
 	}
 	assert.Equal(r.t, string(format(kept)), string(format(whole)),
-		"client %s does not see what test/compat/README.md says; if that is right, run make compat", r.version)
+		"client %s does not see what test/javatc/COMPAT.md says; if that is right, run make compat", r.version)
 }

@@ -16,7 +16,7 @@ type compatCoordinator interface {
 	Restart()
 }
 
-// These are the kinds of coordinator, as they are named in the README's table and in the file names under testdata.
+// These are the kinds of coordinator, as they are named in the table of COMPAT.md and in the file names under testdata.
 const (
 	kindQiao = "qiao"
 	kindJava = "java"

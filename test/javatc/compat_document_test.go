@@ -16,9 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-const documentPath = "../compat/README.md"
+const documentPath = "COMPAT.md"
 
-// README.md must match the stored observations. Every difference must have an explanation, and every explanation must
+// COMPAT.md must match the stored observations. Every difference must have an explanation, and every explanation must
 // cover a difference.
 //
 // With -rewrite, TestClients must store its observations first. It does, because its file's name sorts before this one.
@@ -30,7 +30,7 @@ func TestDocumentIsWhatTheClientsSaw(t *testing.T) {
 	}
 	written, err := os.ReadFile(documentPath)
 	require.NoError(t, err)
-	require.Equal(t, text, string(written), "test/compat/README.md is stale: run make compat")
+	require.Equal(t, text, string(written), "test/javatc/COMPAT.md is stale: run make compat")
 }
 
 // pair holds the observations of one client version on both coordinators. java is nil if the version was not run on

@@ -23,7 +23,7 @@ type explanation struct {
 // oneOf reports whether one side of a difference has one of the given values.
 func oneOf(side string, values ...string) bool { return slices.Contains(values, side) }
 
-// explanations lists the known reasons for differences. The README numbers them in this order.
+// explanations lists the known reasons for differences. COMPAT.md numbers them in this order.
 var explanations = []explanation{
 	{
 		text: "Qiao answers requests for a finished transaction with its outcome for a while (invariant I10). Java forgets it at once, " +

@@ -7,7 +7,7 @@
 // The files compat_* compare the two coordinators from the point of view of Java clients of many versions. They fetch
 // each version of the client from Maven, and run it unmodified through one scripted scenario on both coordinators. Each
 // client's observations are stored under testdata/, and every difference must have an explanation. They also generate
-// test/compat/README.md. "make compat" runs them in full, and "make integration" runs a short form.
+// test/javatc/COMPAT.md. "make compat" runs them in full, and "make integration" runs a short form.
 //
 // The files sidebyside_* run both coordinators on the same database tables and for the same clients. They check that a
 // transaction begun on one coordinator can be finished on the other in every way, even if either coordinator is killed.

@@ -1,3 +1,0 @@
-// Package compat is empty. It exists because packages keep their import paths (see docs/packages.md). Its tests are
-// the files test/javatc/compat_*.
-package compat
