@@ -65,7 +65,7 @@
 //   - [github.com/qiao-tx/qiao/saga] runs long processes whose steps are undone by compensations.
 //   - [github.com/qiao-tx/qiao/outbox] sends messages only if the transaction commits.
 //
-// Package qiao is a thin layer over the packages client, datasource and tm, with their safe defaults (preset 2).
+// Package qiao is a thin layer over the packages client, datasource and tm.
 // [App.Client] connects it to the rest of the SDK:
 //
 //   - [github.com/qiao-tx/qiao/client/dubbo] and [github.com/qiao-tx/qiao/client/grpc] carry a transaction over Dubbo

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -16,9 +15,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/host"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
-
-// preset is the set of safe defaults that this package applies. Programs depend on it, so it must not change.
-const preset = 2
 
 // App is an application's connection to the coordinator, together with the databases that it has opened. Create one
 // when the process starts, and share it: it is safe for concurrent use.
@@ -59,11 +55,10 @@ type hostRef = host.Ref
 //   - TM holds settings for all transactions, such as TM.Timeout (default 60 s), TM.Hooks and TM.OnFailure.
 //   - TMTimeout limits a request to begin, commit or roll back, including its retries. Default 30 s.
 //   - RMTimeout limits a request about a branch, such as its registration. Default 15 s.
-//   - Without turns single safeguards off, as in Without: client.StrictWrites. By default, all safeguards of preset 2
-//     are on.
+//   - Without turns single safeguards off, as in Without: client.StrictWrites. By default, all are on.
 //   - Logger receives connection changes and warnings. Default [slog.Default].
 //
-// Leave Preset and DoNotWait out, because ConnectWith sets them. [client.Config] describes every field.
+// Leave DoNotWait out, because ConnectWith sets it. [client.Config] describes every field.
 type Config = client.Config
 
 // Connect creates an App. The name identifies the service, and must be the same in all its replicas. Each address is
@@ -75,12 +70,8 @@ func Connect(ctx context.Context, name string, addresses ...string) (*App, error
 	return ConnectWith(ctx, Config{ApplicationID: name, Addresses: addresses})
 }
 
-// ConnectWith is like [Connect], with further settings. It always sets Preset to 2 and DoNotWait to true.
+// ConnectWith is like [Connect], with further settings. It always sets DoNotWait to true.
 func ConnectWith(ctx context.Context, cfg Config) (*App, error) {
-	if cfg.Preset != 0 && cfg.Preset != preset {
-		return nil, fmt.Errorf("package qiao always uses preset %d: leave Config.Preset out, or use client.Open for preset %d", preset, cfg.Preset)
-	}
-	cfg.Preset = preset
 	cfg.DoNotWait = true
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()

@@ -138,14 +138,14 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 	var lastLink *link
 	var lastErr error // lastErr is nil until an attempt has failed.
 	for decision := retryAny; ; state.retries++ {
-		// Select a node. Two optional safeguards apply to new work, which is not
-		// part of an open transaction. FailFast limits the wait during an outage.
-		// OneCoordinator refuses nodes that belong to independent coordinators.
+		// Select a node. New work, which is not part of an open transaction, is refused if the nodes belong to
+		// independent coordinators. FailFast also limits its wait during an outage.
 		wanted := r.linkCriteria(lastLink, decision)
-		if c.cfg.safeguards.Has(FailFast) && r.isNewWork(caller) {
+		isNewWork := r.isNewWork(caller)
+		wanted.oneCoordinator = isNewWork
+		if isNewWork && c.cfg.has(FailFast) {
 			wanted.maxOutage = failFastAfter
 		}
-		wanted.oneCoordinator = c.cfg.safeguards.Has(OneCoordinator) && r.isNewWork(caller)
 		l, err := c.pickForAttempt(ctx, wanted, lastErr)
 		if err != nil {
 			return reply{inDoubt: state.inDoubt}, state.unavailable(op, err)

@@ -11,7 +11,6 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
@@ -23,18 +22,18 @@ import (
 // Client is an application's connection to the coordinator. It reconnects automatically until it is closed, and
 // requests wait while no node is connected. It is safe for concurrent use.
 type Client struct {
-	cfg              Config
-	log              *slog.Logger
-	resources        *rm.Manager
-	pool             *pool // the connections to the coordinator's nodes
-	phaseTwo         *dispatcher
-	hazards          hazardReporter // reports signs that a transaction may not be atomic
-	leases           leases         // the open transactions that need keep-alives
-	timeoutWarnings  shortenedTimeouts
-	olderNodeWarning sync.Once // olderNodeWarning makes warnOfOlderNode log only once.
-	traces           tracing.Branches
-	tm               *tm.Manager
-	timeouts         atomic.Pointer[timeouts]
+	cfg             Config
+	log             *slog.Logger
+	resources       *rm.Manager
+	pool            *pool // the connections to the coordinator's nodes
+	phaseTwo        *dispatcher
+	hazards         hazardReporter // reports signs that a transaction may not be atomic
+	leases          leases         // the open transactions that need keep-alives
+	timeoutWarnings shortenedTimeouts
+	seataWarning    sync.Once // seataWarning makes warnOfSeata log only once.
+	traces          tracing.Branches
+	tm              *tm.Manager
+	timeouts        atomic.Pointer[timeouts]
 	// compressors holds the compression buffers that all connections share.
 	compressors compress.Pool
 	// handlePhaseTwo receives the phase-two requests of all connections.
@@ -88,22 +87,16 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	c.setTimeouts(cfg)
 	c.startReporter(clientCtx)
 	hazardCtx := hazard.NewContext(clientCtx, &c.hazards.Client)
-	phaseTwoCtx := phasetwo.NewContext(hazardCtx, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
+	phaseTwoCtx := phasetwo.NewContext(hazardCtx)
 	c.handlePhaseTwo = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwoCtx, conn, r) }
 	// Let message consumers in this process ask the coordinator, through this
 	// client, whether a message is a duplicate.
 	claim.Serve(clientCtx, branches{c}.claim)
 
-	// Safeguards are the optional safety checks that Config.Preset selects. The
-	// process-wide safeguards include this client's safeguards until the client
-	// closes.
-	withdrawSafeguards := preset.Adopt(cfg.safeguards)
-	branches{c}.AfterClose(withdrawSafeguards)
-
 	c.spawn(func() { c.watchNodes(clientCtx) })
 	c.spawn(func() { c.compareNodes(clientCtx) })
 	c.spawn(func() { c.tm.Probe(clientCtx) })
-	if cfg.TM.RollbackIfGone {
+	if cfg.has(LiveInitiators) {
 		c.spawn(func() { c.keepAlive(clientCtx) })
 	}
 	if centreCfg := cfg.centre; centreCfg != nil {
@@ -116,7 +109,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 
 	waitCtx, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errRequestTimeout)
 	defer cancel()
-	wanted := criteria{failIfAllRefuse: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}
+	wanted := criteria{failIfAllRefuse: true, oneCoordinator: true}
 	if _, err := c.pool.pick(waitCtx, wanted); err != nil {
 		c.disconnect()
 		// disconnect has closed the resolver from the configuration centre, but the

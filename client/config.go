@@ -35,13 +35,7 @@ type Config struct {
 	// cluster. Default "default_tx_group".
 	Group string
 
-	// Preset selects a numbered set of safe defaults for the transaction manager, the data sources and the RPC filters.
-	// Use 2, the newest. A released preset never changes. Zero means no preset.
-	//
-	// Settings that are not zero take precedence over the preset. Filters have no client, so they apply the safeguards
-	// of all open clients in the process. See docs/preset.md.
-	Preset int
-	// Without turns safeguards of the Preset off, as in Without: client.CommittedReads | client.StrictWrites.
+	// Without turns safeguards off, as in Without: client.CheckedCommits | client.StrictWrites. By default all are on.
 	Without Safeguard
 
 	// TLS, if not nil, encrypts the connections to a Qiao server that has a certificate. Its RootCAs are the
@@ -88,10 +82,6 @@ type Config struct {
 	// safeguard FailFast ends the wait.
 	DoNotWait bool
 
-	// FloatNumbers changes how the argument of a confirm, cancel or compensation is decoded. If it is true, every
-	// number in a value of type any becomes a float64, as with encoding/json. By default, an integer becomes an int64,
-	// so that ids above 2^53 lose no digits.
-	FloatNumbers bool
 	// OrderConcurrency limits how many phase-two requests ("orders", the coordinator's requests to commit or roll back
 	// a branch) run concurrently for each resource.
 	//
@@ -108,8 +98,7 @@ type Config struct {
 
 	codec, compressor byte // the protocol ids of Codec and Compressor
 	// centre is set by FromCentre, and is nil otherwise.
-	centre     *centreConfig
-	safeguards Safeguard // the safeguards of Preset that are not turned off
+	centre *centreConfig
 	// dial, if not nil, replaces the default way to connect to a node, which is TCP with optional TLS.
 	dial func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -147,10 +136,6 @@ func (cfg Config) withDefaults() (Config, error) {
 	}
 
 	cfg, err := cfg.withEncoding()
-	if err != nil {
-		return cfg, err
-	}
-	cfg, err = cfg.withPreset()
 	if err != nil {
 		return cfg, err
 	}

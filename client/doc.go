@@ -1,8 +1,8 @@
 // Package client connects an application to the coordinator, the server that tracks global transactions and decides
 // whether each one commits or rolls back.
 //
-// Most services start with the root package, qiao, which opens a client for them. Use this package directly to choose
-// the preset (a numbered set of safe defaults), or to wait for the coordinator at startup.
+// Most services start with the root package, qiao, which opens a client for them. Use this package directly to wait
+// for the coordinator at startup.
 //
 //   - [Open] connects. Call it once in each process.
 //   - [Client.TM] returns the transaction manager, which begins, commits and rolls back global transactions.
@@ -12,7 +12,7 @@
 // The package's example runs a complete transaction. It begins like this:
 //
 //	c, err := client.Open(ctx, client.Config{
-//		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "orders", Preset: 2,
+//		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "orders",
 //	})
 //	if err != nil {
 //		return err

@@ -19,16 +19,15 @@ import (
 // A node is listed if its address is in the configuration or the registry, and a
 // link is the connection to it.
 //
-// Normally the client only warns. With the optional safeguard OneCoordinator, it
-// also refuses new transactions.
+// If the nodes belong to independent coordinators, the client reports that and refuses new transactions.
 //
 // The client compares only nodes that are listed and connected at the same time, and only uses fresh responses. So a
 // restart, a restore or a move to another store cannot be mistaken for a second coordinator.
 const (
 	// identifyTimeout is the timeout of the request that asks a node which coordinator it belongs to.
 	identifyTimeout = 5 * time.Second
-	// firstComparisonWait applies under the safeguard OneCoordinator. After the first node has connected, new
-	// transactions wait at most this long for the other listed nodes to connect and be compared.
+	// firstComparisonWait is how long new transactions wait, after the first node has connected, for the other listed
+	// nodes to connect and be compared.
 	firstComparisonWait = time.Second
 )
 

@@ -38,7 +38,7 @@ func namedTC(t *testing.T, names ...string) *fakeTC {
 // the client's log.
 func oneCoordinator() (client.Config, *syncbuf.Buffer) {
 	log := new(syncbuf.Buffer)
-	return client.Config{Preset: 2, Without: ^client.OneCoordinator, Logger: slog.New(slog.NewTextHandler(log, nil))}, log
+	return client.Config{Without: ^client.OneCoordinator, Logger: slog.New(slog.NewTextHandler(log, nil))}, log
 }
 
 func runMany(t *testing.T, c *client.Client) {

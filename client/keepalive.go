@@ -20,7 +20,7 @@ const (
 )
 
 // leases tracks the open transactions that need keep-alives. The coordinator rolls such a transaction back if its
-// keep-alives stop, because its initiator has probably died. See tm.Config.RollbackIfGone.
+// keep-alives stop, because its initiator has probably died. See LiveInitiators.
 type leases struct {
 	mu   sync.Mutex
 	open []lease

@@ -189,7 +189,7 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 		if d.recentlySilent() {
 			failures = 0 // The next connection may reach another node.
 		}
-		if c.cfg.safeguards.Has(FailFast) && !isRefusal(err) {
+		if c.cfg.has(FailFast) && !isRefusal(err) {
 			// Under FailFast, requests fail instead of waiting for a node, so no waiter would shorten the backoff.
 			failures = min(failures, maxUrgentAttempt)
 		}
@@ -285,7 +285,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, refusalReason(cmp.Or(tmResult.Message, welcome.Reason)))
 	}
 	l.capabilities = welcome.Capabilities
-	c.warnOfOlderNode(l)
+	c.warnOfSeata(l)
 
 	for {
 		// The generation counts the resources that have been added. Read it before
@@ -307,7 +307,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
 	// Announce the client's individual capabilities only to a node that lists its
 	// own (ext.Listed).
-	capabilities := ext.Extended | ext.Client.If(l.capabilities.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)
+	capabilities := ext.Extended | ext.Client.If(l.capabilities.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.has(LiveInitiators))
 	hello := ext.Hello{Capabilities: capabilities}
 	if l.isQiao() {
 		fits := c.describeDatabases(&hello, ids)
@@ -321,7 +321,7 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 		}
 	}
 	if l.capabilities.Has(ext.Listed) {
-		hello.Preset = c.cfg.presetName()
+		hello.Preset = "2" // A node asks a client with this value first to delete old undo records.
 	}
 
 	answer, err := l.conn.Call(ctx, &protocol.RegisterRM{

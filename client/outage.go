@@ -16,7 +16,7 @@ import (
 // leader election is not an outage, because the remaining nodes of a cluster keep
 // their connections.
 const (
-	// failFastAfter is how long an outage must last before the optional safeguard
+	// failFastAfter is how long an outage must last before the safeguard
 	// FailFast rejects new transactions instead of letting them wait. It is long
 	// enough for a single-node server to restart.
 	failFastAfter = 5 * time.Second
@@ -40,9 +40,9 @@ func (c *Client) Connected() bool {
 // Connected lets a data source find out about an outage without waiting for a request to fail.
 func (b branches) Connected() bool { return b.c.Connected() }
 
-// isNewWork reports whether r begins a transaction or is made outside of any transaction. FailFast and OneCoordinator
-// apply only to such requests, because a transaction that has begun must be able to finish. ctx is checked too, since
-// some requests of a transaction have no XID.
+// isNewWork reports whether r begins a transaction or is made outside of any transaction. Only such requests are
+// refused during an outage or beside independent coordinators, because a transaction that has begun must be able to
+// finish. ctx is checked too, since some requests of a transaction have no XID.
 func (r request) isNewWork(ctx context.Context) bool {
 	if kindOf(r.message) == kindBegin {
 		return true

@@ -87,7 +87,7 @@ func TestDoNotWaitReportsARefusedResource(t *testing.T) {
 }
 
 // The fake coordinator cannot check commits.
-var failFast = client.Config{Preset: 2, Without: client.CheckedCommits}
+var failFast = client.Config{Without: client.CheckedCommits}
 
 func TestFailFastDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +155,7 @@ func TestFailFastWaitsForAnElection(t *testing.T) {
 }
 
 func TestWithoutFailFastATransactionWaitsForItsTimeout(t *testing.T) {
-	for _, cfg := range []client.Config{{}, {Preset: 1}, {Preset: 2, Without: client.FailFast}} {
+	for _, cfg := range []client.Config{{}, {Preset: 1}, {Without: client.FailFast}} {
 		synctest.Test(t, func(t *testing.T) {
 			cfg.DoNotWait = true
 			took, err := timedRun(t, open(t, cfg, reserveTC(t)))

@@ -285,7 +285,7 @@ type criteria struct {
 	maxOutage time.Duration
 	// singleAttempt ends the wait before maxOutage if an attempt to connect has failed for every node.
 	singleAttempt bool
-	// oneCoordinator applies the safeguard OneCoordinator. If the listed nodes
+	// oneCoordinator keeps new work on one coordinator. If the listed nodes
 	// belong to independent coordinators, which do not share row locks, pick uses
 	// the coordinator that was listed first. It fails if they were listed at the
 	// same time.

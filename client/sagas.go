@@ -30,10 +30,6 @@ func (s Sagas) Identity() (application, group string) {
 	return cfg.ApplicationID, cfg.Group
 }
 
-// Safeguards returns the optional safety checks that the client's Config.Preset has
-// selected. An engine applies them unless its own configuration selects a preset.
-func (s Sagas) Safeguards() Safeguard { return s.transactions.Safeguards() }
-
 // Begin starts the global transaction of a saga, and returns its XID. It is safe to retry, because an unused
 // transaction times out.
 //

@@ -13,8 +13,7 @@
 //
 // Pass the transaction's context to every statement, or to BeginTx. Work without
 // that context is not part of the global transaction, and is not rolled back with
-// it. Config.Strict finds such writes. It refuses them by default if the client has
-// a preset, which is a numbered set of optional safety checks (safeguards).
+// it. Config.Strict finds such writes. By default they are refused.
 //
 // # Modes
 //
@@ -49,10 +48,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/xa"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -67,6 +68,10 @@ const (
 	SQLite     = schema.SQLite
 	PostgreSQL = schema.PostgreSQL
 )
+
+// Safeguard names a safety check that Config.Without can turn off, or several of them joined with |. Package client has
+// the values, such as client.StrictWrites.
+type Safeguard = safeguard.Set
 
 // Mode selects how a database takes part in global transactions.
 type Mode uint8
@@ -147,24 +152,18 @@ type Config struct {
 	// the resource ID, which the coordinator stores. Set this field in all services on the database, or in none.
 	SeataGo bool
 
-	// BareDriver makes DB.Driver return the driver that was given to Register, for type switches. Pools that are built on
-	// that driver, as by otelsql.Open, do not take part in global transactions.
-	BareDriver bool
-
 	// Mode is AT by default. The comments below say which mode each field applies to. The same database may be opened
 	// in both modes.
 	Mode Mode
 
-	// Without turns off safeguards of the client's preset for this data source: client.StrictWrites,
-	// client.CommittedReads, client.LockedReads, client.DecidedAnswers and client.KeptUndoRecords. Other safeguards are
-	// ignored. See client.Config.Preset.
+	// Without turns safeguards off for this data source, in addition to those in the client's Config.Without. It accepts
+	// client.StrictWrites, client.CommittedReads and client.KeptUndoRecords, and ignores the others.
 	Without Safeguard
 
 	// Strict logs or refuses writes whose context carries neither a global transaction nor AllowLocal, in any mode. Use
 	// it to find calls that have lost their context. StrictLog writes to Log, or to slog.Default if Log is nil.
 	//
-	// The default is StrictOff, or StrictRefuse under a preset. StrictOff is the zero value, so it does not override a
-	// preset: use Without.
+	// The default is StrictRefuse. StrictOff is the zero value, so it takes effect only with Without: client.StrictWrites.
 	Strict Strictness
 	// LocalTables lists tables that no global transaction changes, such as "users, sessions". Strict accepts writes to them
 	// without a transaction or AllowLocal, and logs or refuses a global transaction's writes to them. Include the
@@ -194,10 +193,7 @@ type Config struct {
 	// Isolation set to LockReads makes a query in a global transaction lock its rows until that transaction ends. Code
 	// that reads and then writes is then correct without changes. Open refuses LockReads with XA and AlsoXA.
 	//
-	// The default is LockWrites. A preset protects queries under AT without AlsoXA
-	// anyway. Under preset 1, they lock their rows where they can, and otherwise run
-	// with a warning. For preset 2, see client.CommittedReads. LockWrites is the
-	// zero value, so it does not override a preset: use Without.
+	// The default is LockWrites, under which client.CommittedReads protects the queries.
 	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
@@ -214,10 +210,6 @@ type Config struct {
 	// If a writer outside of global transactions has changed other columns, its changes are kept and do not stop the
 	// rollback. Leave it off if those writers compute their values from columns that a rollback may restore.
 	CompareChangedOnly bool
-
-	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
-	// then do not match rm.ErrLockConflict.
-	BareDeadlockErrors bool
 
 	// MaxConns limits the connections that run the application's statements. Use it in place of SetMaxOpenConns: an
 	// autocommit statement, or the first statement of a local transaction, then holds no connection while it waits for
@@ -355,7 +347,10 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	}
 	cfg.Dialect = dialect
 	cfg.ResourceID = id
-	cfg = cfg.withPreset(c)
+	cfg.Without |= capability.Without(c)
+	if cfg.Strict == StrictOff && !cfg.Without.Has(safeguard.StrictWrites) {
+		cfg.Strict = StrictRefuse
+	}
 	connector, err := cfg.openMode(ctx, c, inner)
 	if err != nil {
 		return connector, err
@@ -393,7 +388,7 @@ func (cfg Config) atConfig(c rm.Coordinator) at.Config {
 		LockPoll: cfg.LockPoll, BusyWait: cfg.BusyWait, Log: cfg.Log, JavaZone: cfg.JavaZone, JavaPackage: cfg.JavaPackage,
 		SeataGo: cfg.SeataGo, GlobalLocks: cfg.GlobalLocks, MaxConns: cfg.MaxConns, Counters: cfg.Counters,
 		UndoCompressor: cfg.UndoCompressor, UndoThreshold: cfg.UndoThreshold, TrustedTriggers: cfg.TrustedTriggers,
-		BareDeadlockErrors: cfg.BareDeadlockErrors, CompareChangedOnly: cfg.CompareChangedOnly, Isolation: cfg.Isolation,
+		CompareChangedOnly: cfg.CompareChangedOnly, Isolation: cfg.Isolation,
 		Without: cfg.Without,
 	}
 }

@@ -19,7 +19,7 @@ func TestXAIsRefusedWhereGaleraRefusesIt(t *testing.T) {
 	prepared(t, "mysql", dsn)
 	ctx := xid.NewContext(t.Context(), "127.0.0.1:8091:1")
 
-	preset2 := connect(t, client.Config{Preset: 2}).RM()
+	preset2 := connect(t, client.Config{}).RM()
 	_, err := datasource.Open(t.Context(), preset2, datasource.Config{Driver: "mysql", DSN: dsn, Mode: datasource.XA})
 	require.ErrorIs(t, err, datasource.ErrNotSupported)
 	require.ErrorContains(t, err, "use the mode AT")

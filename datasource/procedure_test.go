@@ -19,7 +19,7 @@ func TestACallbackContinuesAfterAProcedureThatCommits(t *testing.T) {
 		t.Run(server.Name, func(t *testing.T) {
 			dsn := server.Database(t)
 			prepared(t, "mysql", dsn)
-			db, err := datasource.Open(t.Context(), connect(t, client.Config{Preset: 2}).RM(), datasource.Config{Driver: "mysql", DSN: dsn})
+			db, err := datasource.Open(t.Context(), connect(t, client.Config{}).RM(), datasource.Config{Driver: "mysql", DSN: dsn})
 			require.NoError(t, err)
 			defer db.Close()
 			plain, err := sql.Open("mysql", dsn)

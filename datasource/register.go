@@ -63,11 +63,7 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 		}
 	}
 	s.refCount++
-	c := &sharedConnector{Connector: s.connector, driver: d, source: s, release: sync.OnceValue(s.release)}
-	if d.cfg.BareDriver {
-		c.driver = d.driver
-	}
-	return c, nil
+	return &sharedConnector{Connector: s.connector, driver: d, source: s, release: sync.OnceValue(s.release)}, nil
 }
 
 // release drops one reference, and closes the connector if it was the last.

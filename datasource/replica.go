@@ -9,8 +9,8 @@ import (
 )
 
 // ErrReplicaRead means that a query of a global transaction was refused, because the
-// server is a read-only replica. That check is one of the safe defaults of preset 2
-// (see client.Config.Preset). Send the query to the primary, or use [AllowDirty] if
+// server is a read-only replica. That check is part of the safeguard
+// client.CommittedReads. Send the query to the primary, or use [AllowDirty] if
 // no write depends on its result.
 var ErrReplicaRead = exec.ErrReplicaRead
 

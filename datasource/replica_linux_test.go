@@ -121,7 +121,7 @@ func TestQueriesOnAPostgreSQLStandby(t *testing.T) {
 	standby := testenv.PostgreSQLReplica(t, primary)
 	testQueriesOnReplica(t, "pgx", standby)
 
-	c := connect(t, client.Config{Preset: 2})
+	c := connect(t, client.Config{})
 	pool, err := qiaopgx.Open(t.Context(), c.RM(), datasource.Config{DSN: standby})
 	require.NoError(t, err)
 	defer pool.Close()

@@ -216,7 +216,7 @@ func TestStrictAcceptsTheInboxButChecksItsWork(t *testing.T) {
 
 func TestStrictAcceptsLocalTables(t *testing.T) {
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "sessions, Users"}
-	s, c := openCounterWith(t, client.Config{Preset: 2}, cfg)
+	s, c := openCounterWith(t, client.Config{}, cfg)
 	const signUp = "INSERT INTO users (name) VALUES ('ann')"
 	s.exec(t.Context(), "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT)")
 	s.exec(t.Context(), signUp)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -20,8 +20,8 @@ import (
 //
 // fn may itself call Tx.Commit or Tx.Rollback with the context that it was given. That call does not wait for fn.
 //
-// With client.Config.Preset, the context of fn keeps the deadline of ctx, but is not cancelled when ctx is. So fn
-// survives a deferred cancel or a timeout middleware.
+// The context of fn keeps the deadline of ctx, but is not cancelled when ctx is. So fn survives a deferred cancel or a
+// timeout middleware.
 //
 // If there is no commit or reply that would wait for fn, for example outside of a transaction, Go calls fn
 // synchronously and returns its error. Otherwise an error means that fn was not started, because another function
@@ -43,21 +43,21 @@ func (t *Tx) stopTasks(ctx context.Context) { t.scope.StopTasks(ctx, t.manager.l
 // AcceptErrors also accepts an exception that a Java service hides behind a success status: see ErrHiddenError.
 func AcceptErrors(ctx context.Context) context.Context { return inflight.AcceptErrors(ctx) }
 
-var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; "+
-	"upgrade it, or unset tm.Config.Checked and, under a preset, set Without: client.CheckedCommits", ErrRefused)
+var errCannotCheck = fmt.Errorf("%w: it is Seata's, and cannot check transactions; "+
+	"use Qiao's coordinator, or set Without: client.CheckedCommits in the client's Config", ErrRefused)
 
 // newCheck builds Qiao's additions to the commit request. The main one is the
 // receipt: the list of the work that this process knows of, which the coordinator
 // compares with the registered branches. For example, if a proxy has repeated a
 // call, the coordinator has two branches while the receipt lists one. Such a
-// mismatch prevents the commit of a checked transaction (Config.Checked). Otherwise
+// mismatch prevents the commit of a checked transaction (client.CheckedCommits). Otherwise
 // it is only reported as a hazard, a sign that the transaction may not be atomic.
 //
 // The client writes the result of the comparison into the returned Check. An
 // unchecked transaction that has done no work sends no receipt.
 func (t *Tx) newCheck() *txlabel.Check {
 	scope := t.scope // the record of this process's writes and calls in the transaction
-	extension := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches), Repeatable: t.repeatable}
+	extension := ext.Commit{RollbackOnXAFailure: !t.manager.without.Has(safeguard.PreparedBranches), Repeatable: t.repeatable}
 	if !scope.Idle() || scope.Checked() {
 		extension.Receipt = new(scope.Receipt())
 		extension.Checked = scope.Checked()
@@ -66,7 +66,7 @@ func (t *Tx) newCheck() *txlabel.Check {
 		// failed, so that the coordinator can tell from the order of registration
 		// whether a failed call has left a branch.
 		extension.Periods = scope.Periods()
-		extension.RollbackOnFailedCalls = extension.Periods != "" && scope.Has(preset.SuccessfulCalls)
+		extension.RollbackOnFailedCalls = extension.Periods != ""
 	}
 	return &txlabel.Check{Commit: extension}
 }
@@ -94,7 +94,6 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 		t.orphanedCall = check.Call
 		return fmt.Errorf("%w: %w: %s%s%s", outcome, ErrMismatch, check.Mismatch, t.keySuffix(), mismatchRemedy(check.Kind))
 	case check.Mismatch != "":
-		t.commitReported.Store(true) // prevents a second report about this commit
 		hazard.Log(ctx, report)
 	case committedUncompared:
 		report.Kind = ext.HazardUnchecked

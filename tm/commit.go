@@ -59,9 +59,6 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 		t.end()
 	}
 
-	if err == nil {
-		t.reportHiddenError(ctx) // warns if a Java handler threw an exception but replied with success
-	}
 	t.reportCommit(ctx, err)
 	return err
 }

@@ -6,20 +6,10 @@ import (
 	"time"
 )
 
-// Config configures a Manager. All fields are optional. client.Config.Preset sets Checked, RollbackIfGone and
-// RollbackOnFailedCall.
+// Config configures a Manager. All fields are optional.
 type Config struct {
 	// Timeout applies to transactions whose Options set none. Default DefaultTimeout.
 	Timeout time.Duration
-	// Checked turns hazards (signs that a transaction may not be atomic) into errors, in every service that takes part.
-	// By default they are only reported. Most importantly, a transaction rolls back with ErrMismatch if it contains
-	// work that its function does not know of, such as the work of a call that a proxy repeated. Checked requires
-	// Qiao's coordinator. See docs/preset.md.
-	Checked bool
-	// RollbackIfGone makes the coordinator roll back an undecided transaction of Run when it has not heard from this
-	// process for five seconds. A killed service then does not keep rows locked until the timeout. A process that is
-	// paused in a debugger also counts as gone. Seata's coordinator ignores this setting. See docs/transactions.md.
-	RollbackIfGone bool
 	// Hooks are called for every transaction that the Manager begins.
 	Hooks []Hook
 	// OnFailure, if not nil, is called on the caller's goroutine for every transaction that did not begin, or did not
@@ -30,16 +20,6 @@ type Config struct {
 	// DegradeCheck, if not nil, lets Run continue without global transactions while no coordinator responds. This gives
 	// up atomicity, so read the documentation of the type first.
 	DegradeCheck *DegradeCheck
-	// RollbackOnFailedCall rolls a transaction back if a unary call that was still running when the commit began then
-	// fails. By default the failure is only logged, because the call may be a read, or one of several attempts.
-	RollbackOnFailedCall bool
-	// IgnoreRunningCalls makes the commit skip its wait for running unary calls, such as long polls. The transaction's
-	// function must then itself wait for each call that writes. The commit still waits for the database writes and TCC
-	// tries of this process.
-	IgnoreRunningCalls bool
-	// IgnoreUnfinishedRollback makes Run retry, or return a lock conflict, as soon as the rollback is decided. The next
-	// attempt may then see work that is about to be undone, such as an idempotency key, and must not rely on it.
-	IgnoreUnfinishedRollback bool
 	// NestedIgnoresRules makes every error from a Run with Nested propagation roll back the enclosing transaction,
 	// regardless of that Run's RollbackFor and NoRollbackFor.
 	NestedIgnoresRules bool

@@ -52,8 +52,8 @@ var (
 	// ErrBranchMismatch is an alias of ErrMismatch, whose name distinguishes it from datasource.ErrContextMismatch.
 	ErrBranchMismatch = ErrMismatch
 	// ErrHiddenError means that a Java handler threw an exception, its reply had a success status, and the transaction's
-	// function asked to commit. The safeguard client.HandledErrors then rolls the transaction back, and Options.Retries
-	// does not retry it. Check the reply and return an error, or make the call with AcceptErrors.
+	// function asked to commit. The transaction then rolls back, and Options.Retries does not retry it. Check the
+	// reply and return an error, or make the call with AcceptErrors.
 	ErrHiddenError = errors.New("a called service has hidden an error")
 	// ErrPropagation means that Run was called inside a transaction with the Propagation Never, or outside of one with
 	// Mandatory. The function was not run.

@@ -21,7 +21,7 @@ func ExampleManager_Run() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func ExampleAddHook() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func ExampleOptions() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/qiao-tx/qiao/internal/redact"
 )
 
 // This file has the steps between the call of Commit and the commit request. Their
@@ -72,12 +70,11 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 }
 
 // awaitWork waits for the database writes, TCC tries and unary calls that other goroutines have begun in the
-// transaction, and then seals the scope, so that it refuses new writes. A failed write marks the transaction
+// transaction, and then seals the scope, so that it refuses new writes. A failure marks the transaction
 // rollback-only. The caller must therefore check whyNotCommit even if the result is nil.
 func (t *Tx) awaitWork(ctx context.Context) error {
 	// End waits for the tasks that hooks have started. It also checks for problems
-	// such as a write that the function has left running, which some settings treat
-	// as an error.
+	// such as a write that the function has left running.
 	t.awaitTasks(ctx, func(ctx context.Context) error {
 		_, err := t.scope.End(ctx)
 		return err
@@ -86,7 +83,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		return err
 	}
 
-	failures, waitErr := t.scope.Seal(ctx, t.deadline())
+	failure, waitErr := t.scope.Seal(ctx, t.deadline())
 	if t.scope.Waited() { // some work succeeded only after the commit was requested
 		t.manager.warnWaitedOnce.Do(func() {
 			t.manager.log.WarnContext(ctx, "the function of a global transaction returned while its work was still running; "+
@@ -95,12 +92,8 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		})
 	}
 
-	// A failed write always prevents the commit. A failed call does so only with RollbackOnFailedCall.
-	if failures.Write == nil && t.manager.cfg.RollbackOnFailedCall {
-		failures.Write = failures.Call
-	}
-	if failures.Write != nil {
-		t.rollbackOnly.CompareAndSwap(nil, &failures.Write)
+	if failure != nil {
+		t.rollbackOnly.CompareAndSwap(nil, &failure)
 	}
 
 	t.awaitTasks(ctx, t.scope.Wait) // an awaited call may have failed the scope
@@ -108,12 +101,6 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		return errors.Join(t.whyNotCommit(ctx), waitErr)
 	}
 	t.refuseHiddenError(ctx) // may prevent the commit, if a Java handler threw an exception but replied with success
-	if failures.Call != nil && failures.Write == nil {
-		// Only warn, because the call may have been a read, or one of several attempts.
-		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
-			"wait for the call, or set tm.Config.RollbackOnFailedCall",
-			"name", t.name, "xid", t.xid, "business_key", t.businessKey, "error", redact.Error(failures.Call))
-	}
 	return nil
 }
 

@@ -97,11 +97,10 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 }
 
 // awaitRollback waits up to limit for every branch to roll back, and returns nil if all have. Before then, another
-// attempt could read this attempt's changes, and wrongly conclude that the work is done. With
-// Config.IgnoreUnfinishedRollback it does not wait.
+// attempt could read this attempt's changes, and wrongly conclude that the work is done.
 func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	_, decidedStatus := t.current()
-	if !rollbackInProgress(decidedStatus) || t.manager.cfg.IgnoreUnfinishedRollback {
+	if !rollbackInProgress(decidedStatus) {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)

@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/redact"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -148,7 +149,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	if end, ok := ctx.Deadline(); ok {
 		maxTimeout = max(time.Until(end.Add(deadlineMargin)), deadlineMargin)
 	}
-	tx, err := m.beginCapped(ctx, opts, maxTimeout, m.cfg.RollbackIfGone, from)
+	tx, err := m.beginCapped(ctx, opts, maxTimeout, !m.without.Has(safeguard.LiveInitiators), from)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -28,6 +28,8 @@ const DefaultTimeout = 60 * time.Second
 //
 // Each method waits for a coordinator as long as ctx allows, and retries the request itself where that is safe. Errors
 // are or wrap *Unavailable, ErrRefused or ErrNotFound.
+//
+// With another implementation, such as a test double, the branches of a transaction are not compared with its receipts.
 type Coordinator interface {
 	// Begin starts a transaction that the coordinator rolls back by itself
 	// after timeout, and returns its XID.
@@ -53,7 +55,7 @@ type ConflictTeller interface {
 type Manager struct {
 	coordinator         Coordinator
 	cfg                 Config
-	safeguards          preset.Safeguard // the safe defaults that the coordinator's client has enabled
+	without             safeguard.Set // the safeguards that are off
 	log                 *slog.Logger
 	degrade             *degradeTracker
 	timeout             atomic.Int64 // default transaction timeout, as a time.Duration
@@ -75,8 +77,9 @@ func NewManager(c Coordinator, cfg Config) *Manager {
 	}
 	m := &Manager{coordinator: c, cfg: cfg, log: cfg.Logger, degrade: newDegradeTracker(cfg.DegradeCheck, cfg.Logger)}
 	m.open = &txSet{txs: make(map[*Tx]struct{})}
-	if p, ok := c.(preset.Provider); ok {
-		m.safeguards = p.Safeguards()
+	m.without = safeguard.CheckedCommits // Only package client can send receipts to a coordinator.
+	if p, ok := c.(safeguard.Provider); ok {
+		m.without = p.Without()
 	}
 	m.SetTimeout(cfg.Timeout)
 	return m
@@ -109,9 +112,8 @@ type Options struct {
 	// new Timeout. Anything that the function does outside of the transaction is repeated. A Run that joins a
 	// transaction never retries.
 	//
-	// Before a retry, Run waits up to Timeout until every branch is rolled back (but see
-	// Config.IgnoreUnfinishedRollback) and every function started with Go has returned. If they have not, it does not
-	// retry.
+	// Before a retry, Run waits up to Timeout until every branch is rolled back and every function started with Go has
+	// returned. If they have not, it does not retry.
 	Retries int
 	// RetryFor names the errors that are retried. Empty means ErrLockConflict and ErrMismatch.
 	RetryFor []ErrorRule
@@ -125,8 +127,8 @@ type Options struct {
 	// Go service. Otherwise it fails with ErrLockConflict, so set Retries too. New rows that match a query's condition
 	// (phantoms) are not noticed.
 	//
-	// The level needs preset 2 and a coordinator on its embedded log or with store.elect, and implies Config.Checked. Whatever cannot be
-	// validated fails with ErrCannotValidate. See docs/repeatable-read.md.
+	// The level needs a coordinator on its embedded log or with store.elect, and implies client.CheckedCommits. Whatever
+	// cannot be validated fails with ErrCannotValidate. See docs/repeatable-read.md.
 	RepeatableRead bool
 }
 
@@ -152,9 +154,6 @@ type Tx struct {
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
 	rollbackOnly atomic.Pointer[error]
-	// commitReported is set once a warning about the commit has been reported (see
-	// ErrMismatch and ErrHiddenError), so that there is only one report.
-	commitReported atomic.Bool
 	// running is true while a Run or Commit is in progress. That call will end the transaction, so Shutdown waits
 	// longer for it.
 	running atomic.Bool
@@ -198,7 +197,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 
 // beginCapped validates opts and begins a transaction whose timeout is at most maxTimeout. Run sets that limit from its
 // context's deadline, after which it could not commit anyway. keepAlive makes the client send keep-alives for the
-// transaction (see Config.RollbackIfGone).
+// transaction (see client.LiveInitiators).
 func (m *Manager) beginCapped(ctx context.Context, opts Options, maxTimeout time.Duration, keepAlive bool, from origin) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
@@ -248,7 +247,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	// check carries Qiao's extension fields to the client, and the coordinator's
 	// answer to them back.
 	check := txlabel.Check{
-		Commit:  ext.Commit{Checked: m.cfg.Checked || t.repeatable, Repeatable: t.repeatable},
+		Commit:  ext.Commit{Checked: !m.without.Has(safeguard.CheckedCommits) || t.repeatable, Repeatable: t.repeatable},
 		RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID,
 	}
 	if keepAlive {
@@ -262,14 +261,13 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 
 	t.xid = x
 	t.scope = inflight.OpenWith(x, inflight.Settings{
-		Checked: check.Checked, Repeatable: t.repeatable, IgnoreCalls: m.cfg.IgnoreRunningCalls,
-		Safeguards: m.safeguards, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
+		Checked: check.Checked, Repeatable: t.repeatable, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})
 	t.running.Store(true)
 	m.open.add(t)
 
 	err = m.shutdownError(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
-	// Fail unless the coordinator has confirmed that it supports Config.Checked.
+	// Fail unless the coordinator has confirmed that it can check the transaction.
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
 	}

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"time"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -24,23 +22,16 @@ import (
 // each branch was registered.
 //
 // Checkpoints and reports of failed calls are call events. A scope tracks one run of
-// a handler, or of the function that began the transaction (the initiator). Normally
-// the coordinator only reports such a branch. With the safeguard SuccessfulCalls, it
-// rolls the transaction back.
-
-// eventTimeout is the timeout for sending a call event to the coordinator. It is short, because the request delays a call
-// or a reply, and can only lead to a report. Under the safeguard SuccessfulCalls, an event can prevent a commit, so
-// revokeTimeout applies instead.
-const eventTimeout = time.Second
+// a handler, or of the function that began the transaction (the initiator). Such a
+// branch rolls a checked transaction back, and is only reported in any other.
 
 // checkpoint sends a checkpoint to the coordinator before the initiator's next call, if the scope needs one. Branches
 // of Java services do not say which call created them. A checkpoint divides the branches into periods by their order of
 // registration, and so separates the next call's branches from those of earlier calls. See "Failed calls" in
 // tm/DESIGN.md.
 func checkpoint(ctx context.Context) {
-	scope := inflight.ScopeOf(ctx)
-	scope.Checkpoint(func(period int) error {
-		return storeEvent(ctx, scope, ext.CallEvent{Kind: ext.Checkpoint, Period: period})
+	inflight.ScopeOf(ctx).Checkpoint(func(period int) error {
+		return storeEvent(ctx, ext.CallEvent{Kind: ext.Checkpoint, Period: period})
 	})
 }
 
@@ -54,21 +45,17 @@ func (in *Incoming) reportLostCall(ctx context.Context) {
 		return
 	}
 	// Ignore the error, because there is no evidence that the failed call wrote anything.
-	_ = storeEvent(context.WithoutCancel(ctx), in.scope, ext.CallEvent{Kind: ext.CallFailed, Path: path})
+	_ = storeEvent(context.WithoutCancel(ctx), ext.CallEvent{Kind: ext.CallFailed, Path: path})
 }
 
 // storeEvent sends a call event to the coordinator, which stores it and evaluates it
 // at the commit.
-func storeEvent(ctx context.Context, scope *inflight.Scope, e ext.CallEvent) error {
-	timeout := eventTimeout
-	if scope.Has(preset.SuccessfulCalls) {
-		timeout = revokeTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func storeEvent(ctx context.Context, e ext.CallEvent) error {
+	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
 	defer cancel()
 	x := xid.Active(ctx)
 	err := storeClaim(ctx, x, ext.CallEventService, e.Claim())
-	if mayBeLost(err) && scope.Has(preset.SuccessfulCalls) {
+	if mayBeLost(err) {
 		slog.WarnContext(ctx, "the coordinator could not be told about a call, so work that Java has done for a failed one may commit", "xid", x, "error", err)
 	}
 	return err

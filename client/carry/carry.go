@@ -156,8 +156,7 @@ func replace(ctx context.Context, header map[string][]string) [][2]string {
 	if pairs == nil {
 		return nil
 	}
-	_, inPhaseTwo := phasetwo.FromContext(ctx)
-	settling := inPhaseTwo && xid.FromContext(ctx) == ""
+	settling := phasetwo.In(ctx) && xid.FromContext(ctx) == ""
 	xidSetByHand := settling && slices.ContainsFunc(slices.Collect(maps.Keys(header)), isXIDKey)
 	if xidSetByHand {
 		// Keep the application's headers, and delete only the headers that a filter has added.

@@ -20,8 +20,7 @@ import (
 // A "settling" call is made by a confirm, a cancel or a compensation. It works on
 // behalf of a transaction without joining it, and so has no TX_XID to lose.
 
-// ErrLostXID means that a call in a checked transaction (see tm.Config.Checked)
-// arrived with KeyCall but without TX_XID, probably because a proxy dropped that
+// ErrLostXID means that a call arrived with KeyCall but without TX_XID, probably because a proxy dropped that
 // header. Policy.Join returns it.
 var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Key)
 
@@ -39,9 +38,7 @@ func (r *Received) lostXID() bool {
 
 // joinLost implements Join for a call that has lost its XID header. calls are its
 // values of KeyCall. With JoinWithoutXID, it rebuilds the lost headers from them.
-// Otherwise it reports the loss to operators as a hazard, and refuses the call if
-// the transaction is checked. The call of any other transaction runs outside of that
-// transaction.
+// Otherwise it reports the loss to operators as a hazard, and refuses the call.
 func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context, error) {
 	if p.JoinWithoutXID {
 		var restored Received
@@ -63,9 +60,7 @@ func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context
 			continue
 		}
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLostXID, XID: c.XID, Cause: ErrLostXID.Error()})
-		if c.Checked {
-			return nil, fmt.Errorf("transaction %s: %w; %s", c.XID, ErrLostXID, ext.HazardLostXID.Remedy())
-		}
+		return nil, fmt.Errorf("transaction %s: %w; %s", c.XID, ErrLostXID, ext.HazardLostXID.Remedy())
 	}
 	return ctx, nil
 }

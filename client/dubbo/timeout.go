@@ -11,7 +11,6 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -37,15 +36,11 @@ func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocatio
 // limitLockWaits returns a context in which the handler's waits for row locks end before the consumer's deadline. The
 // call then fails in time, instead of timing out and being retried. Call end after the handler has returned.
 //
-// A call without a transaction may start a long job whose consumer ignores the
-// timeout. Such a call looks like any other, so the waits of calls without a
-// transaction are limited only if the optional safeguard TimelyConflicts is on. The
+// That includes a call without a transaction, whose handler may begin its own: a repetition would commit it twice. The
 // waits of a confirm, a cancel or a compensation are never limited.
 func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
-	inTransaction := xid.FromContext(ctx) != ""
-	unrelated := xid.Owner(ctx) == "" // The call is neither in a transaction nor on behalf of one.
-	applies := inTransaction || (unrelated && preset.OfProcess().Has(preset.TimelyConflicts))
-	if deadline.IsZero() || !applies {
+	settling := xid.FromContext(ctx) == "" && xid.Owner(ctx) != "" // The call is on behalf of a transaction, but not in it.
+	if deadline.IsZero() || settling {
 		return ctx, func() {}
 	}
 	return inflight.WithCallerTimeout(ctx, deadline)

@@ -244,7 +244,7 @@ func TestAProviderThatBeginsTheTransaction(t *testing.T) {
 		assert.Equal(t, 8, s.left())
 	}
 	t.Run("fails in time under preset 2", func(t *testing.T) {
-		s := newPatientStock(t, qiao.Config{Preset: 2})
+		s := newPatientStock(t, qiao.Config{})
 		s.hold()
 		assertConflict(t, "with retries", func() error {
 			return provide(t.Context(), t, "dubbo", map[string]any{"timeout": "2000"}, purchase(s))
@@ -255,7 +255,7 @@ func TestAProviderThatBeginsTheTransaction(t *testing.T) {
 		outwaits(t, s, "100", func(ctx context.Context) error { return s.TM().Run(ctx, tm.Options{}, s.take) })
 	})
 	t.Run("a long job goes on after the time-out", func(t *testing.T) {
-		s := newPatientStock(t, qiao.Config{Preset: 2})
+		s := newPatientStock(t, qiao.Config{})
 		outwaits(t, s, "1", func(ctx context.Context) error {
 			awaitTimeout()
 			return s.TM().Run(ctx, tm.Options{}, s.take)

@@ -37,7 +37,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
 	if err != nil {
 		log.Fatal(err)
 	}

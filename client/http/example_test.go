@@ -25,7 +25,6 @@ func Example() {
 	defer coordinator.Close()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
-		Preset: 2,
 	})
 	if err != nil {
 		log.Fatal(err)

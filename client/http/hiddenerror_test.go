@@ -42,7 +42,7 @@ func collectHazards(ctx context.Context) (context.Context, *hazard.Queue) {
 
 func TestAHiddenErrorIsReportedAfterTheCommit(t *testing.T) {
 	for name, cfg := range map[string]client.Config{
-		"default": {}, "checked": onlyChecked, "preset 1": withPreset, "overridden": {Preset: 2, Without: client.HandledErrors},
+		"default": {}, "checked": onlyChecked, "preset 1": withPreset, "overridden": {Without: client.HandledErrors},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := openLedgerWith(t, "TCC", cfg)
@@ -61,7 +61,7 @@ func TestAHiddenErrorIsReportedAfterTheCommit(t *testing.T) {
 }
 
 func TestPreset2RefusesAHiddenError(t *testing.T) {
-	l := openLedgerWith(t, "AT", client.Config{Preset: 2})
+	l := openLedgerWith(t, "AT", client.Config{})
 	take := put(ours, replyingWith(t, 200, soldOut)+"/take")
 	attempts := 0
 	err := l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, func(ctx context.Context) error {
@@ -76,7 +76,7 @@ func TestPreset2RefusesAHiddenError(t *testing.T) {
 }
 
 func TestAHandledErrorIsNotReported(t *testing.T) {
-	for _, cfg := range []client.Config{{}, {Preset: 2}} {
+	for _, cfg := range []client.Config{{}, {}} {
 		l := openLedgerWith(t, "TCC", cfg)
 		run := func(fn carrytest.Func) error { return l.app.TM().Run(t.Context(), tm.Options{}, fn) }
 		take := put(ours, replyingWith(t, 200, soldOut))

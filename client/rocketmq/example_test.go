@@ -16,7 +16,7 @@ import (
 // This example sends a message that consumers see if, and only if, the transaction commits.
 func Example() {
 	ctx := context.Background()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "order-service", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "order-service"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func ExampleGuard_Load() {
 		log.Fatal(err)
 	}
 	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "orders", Preset: 2, TM: tm.Config{Guard: guard},
+		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "orders", TM: tm.Config{Guard: guard},
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -19,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/child"
-	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // benchAppFlags holds the flags of "qiao bench app", which uses package appbench to measure an application on real
@@ -49,11 +48,10 @@ own BeginTx and Commit, as with GORM. By default, 32 callers place orders at the
 time. A declined order is rolled back on purpose after its last statement. A failed
 order got an unintended error, and is not retried.
 
-By default, app uses temporary SQLite files, starts its own coordinator, and applies no
-preset; add --preset 2 for the SDK's safe defaults. With --dsn, it creates databases
-(on PostgreSQL, schemas) named qiao_bench_*, works only in them, and drops them, also
-after Ctrl-C. The user in the DSN needs the privilege to create them. SQLite does not
-sync its commits to disk here, but the coordinator does.
+By default, app uses temporary SQLite files, and starts its own coordinator. With --dsn,
+it creates databases (on PostgreSQL, schemas) named qiao_bench_*, works only in them,
+and drops them, also after Ctrl-C. The user in the DSN needs the privilege to create
+them. SQLite does not sync its commits to disk here, but the coordinator does.
 
 The columns of the table:
   orders/s, ratio   committed orders per second, and the ratio to the first mode
@@ -144,7 +142,6 @@ func newBenchAppCommand() *cobra.Command {
 	o := &f.options
 	flags.StringSliceVar(&f.workloads, "workload", []string{"uncontended", "flash-sale"}, "`names` of workloads, or all")
 	flags.StringSliceVar(&f.modes, "mode", []string{"all"}, "`names` of modes; ratios refer to the first")
-	flags.IntVar(&f.client.Preset, "preset", 0, "the `number` of the SDK's preset in the modes with a coordinator (default: no preset)")
 	flags.StringVar(&o.Server.DSN, "dsn", "", "a database `server`: user:password@tcp(host:port)/ or postgres://user:password@host:port/name")
 	flags.StringVar(&o.Server.Driver, "driver", "", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: follows from --dsn)")
 	flags.DurationVar(&o.Duration, "duration", 3*time.Second, "how long to measure each workload in each mode")
@@ -234,11 +231,8 @@ func (f *benchAppFlags) selectDatabase() error {
 	return nil
 }
 
-// configureClient applies the preset, TLS and token flags to the configuration of the SDK client.
+// configureClient applies the TLS and token flags to the configuration of the SDK client.
 func (f *benchAppFlags) configureClient(cmd *cobra.Command) error {
-	if _, err := preset.Numbered(f.client.Preset); err != nil {
-		return fmt.Errorf("--preset: %w", err)
-	}
 	f.client.Logger = slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError}))
 	secure := f.tls != certs.Files{}
 	if len(f.client.Addresses) == 0 && (secure || f.tokenFile != "") {

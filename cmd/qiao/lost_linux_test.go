@@ -50,7 +50,7 @@ type branchOffice struct {
 }
 
 func openBranchOffice(t *testing.T, p *serverProcess, banks ...*serviceDatabase) *branchOffice {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{p.address}, ApplicationID: "bank", Preset: 2})
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{p.address}, ApplicationID: "bank"})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close(context.Background()) })
 	o := &branchOffice{c: c}

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/undo"
-	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -43,9 +43,8 @@ type Config struct {
 	// stored in the file.
 	ResourceID string
 
-	// Without turns off some of the safeguards, the optional safety checks that the
-	// client's preset has turned on; see datasource.Config.
-	Without preset.Safeguard
+	// Without turns safeguards off, in addition to those that the client has turned off; see datasource.Config.
+	Without safeguard.Set
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
 	GlobalLocks bool
@@ -67,10 +66,6 @@ type Config struct {
 	// If a writer outside of global transactions has changed other columns, its changes are kept and do not stop the
 	// rollback. Leave it off if those writers compute their values from columns that a rollback may restore.
 	CompareChangedOnly bool
-
-	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
-	// then do not match rm.ErrLockConflict.
-	BareDeadlockErrors bool
 
 	// MaxConns limits the connections that run the application's statements; see datasource.Config. Zero means no
 	// limit.

@@ -44,7 +44,7 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 }
 
 // DeleteUndo deletes the undo records that are older than age, in batches, and logs
-// their transactions. Under preset 2 (the recommended set of safety checks), it keeps
+// their transactions. Under the safeguard KeptUndoRecords, it keeps
 // records for 90 more days. It is safe to call repeatedly.
 func (r *Resource) DeleteUndo(ctx context.Context, age time.Duration) error {
 	return r.budget.RunJob(ctx, func() error { return r.source.UndoLog.Purge(ctx, age) })

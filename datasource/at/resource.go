@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/meta"
-	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -101,11 +101,7 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
-	// Safeguards are optional safety checks, which the client turns on as a numbered
-	// set, its preset. presetReads is true if queries are protected because of the
-	// preset, and not because the user has set LockReads.
-	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
-	presetReads := safeguards.Has(preset.LockedReads|preset.CommittedReads) && cfg.Isolation == LockWrites
+	cfg.Without |= capability.Without(cfg.Coordinator)
 	budget := connbudget.Join(d.ID(), cfg.ResourceID)
 
 	source := &exec.Source{Config: exec.Config{
@@ -118,8 +114,6 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		Warnings:    cmp.Or(given.Log, slog.Default()),
 		EmptyLocks:  image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 
-		ChecksCallbacks: safeguards.Has(preset.StrictWrites),
-
 		LockWait: cfg.LockWait,
 		HoldWait: cfg.HoldWait,
 		LockPoll: cfg.LockPoll,
@@ -129,11 +123,8 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 
 		SagaWait: given.sagaWait(),
 
-		BareDeadlockErrors: cfg.BareDeadlockErrors,
-		LockReads:          cfg.Isolation == LockReads || presetReads,
-		PresetReads:        presetReads,
-		DecidedAnswers:     safeguards.Has(preset.DecidedAnswers),
-		CommittedReads:     safeguards.Has(preset.CommittedReads),
+		LockReads:      cfg.Isolation == LockReads,
+		CommittedReads: !cfg.Without.Has(safeguard.CommittedReads),
 
 		// Side connections run AT's own reads, such as of schemas, outside of the
 		// application's transaction. They are not Synced, so they do not wait for
@@ -198,10 +189,9 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 		_ = r.sampleConn.Close()
 	}
 
-	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
 	s.UndoLog, err = undolog.Open(ctx, r.phaseTwoPool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
-		KeepRecords: safeguards.Has(preset.KeptUndoRecords),
+		KeepRecords: !cfg.Without.Has(safeguard.KeptUndoRecords),
 		Warnings:    s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
 	})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 var _ exec.Sparer = (*innerConn)(nil)
 
 // WithSpare implements exec.Sparer. It calls work with a spare connection: a separate connection that has the
-// application's settings. Under preset 2 (the recommended safety checks), queries must
+// application's settings. Under the safeguard CommittedReads, queries must
 // return only values of committed global transactions. A query runs on a spare
 // connection when it needs newer rows than its local transaction's snapshot shows.
 func (c *innerConn) WithSpare(ctx context.Context, work func(exec.Driver) error) error {

@@ -17,7 +17,6 @@ func ExampleOpen() {
 	ctx := context.Background()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "shop",
-		Preset: 2,
 	})
 	if err != nil {
 		log.Fatal(err)

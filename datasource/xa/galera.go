@@ -7,8 +7,6 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/qiao-tx/qiao/datasource/internal/capability"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -45,17 +43,6 @@ func checkGalera(ctx context.Context, s querier) error {
 		}
 	}
 	return nil
-}
-
-// opensOnGalera reports whether Open should succeed with a warning, instead of failing, on a Galera node that rejects
-// XA.
-//
-// AT statements and statements outside global transactions work on such a node, and
-// programs may rely on opening it. So Open fails only if the data source has no AT,
-// and the client uses preset 2. A preset is a numbered set of safety checks
-// (safeguards). Preset 2 is recognized here by its safeguard CommittedReads.
-func (r *Resource) opensOnGalera() bool {
-	return r.cfg.BesideAT || !capability.Safeguards(r.cfg.Coordinator).Has(preset.CommittedReads)
 }
 
 // warnOfSeveralPrimaries logs a warning if the server belongs to a MySQL replication group in multi-primary mode. In

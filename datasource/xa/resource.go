@@ -140,7 +140,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 // initialize does the part of Open that needs the database: it checks the server and starts watching for failovers.
 func (r *Resource) initialize(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
-	if errors.Is(err, errGalera) && r.opensOnGalera() {
+	if errors.Is(err, errGalera) && r.cfg.BesideAT { // AT works on Galera, so only the XA branches are refused.
 		r.refusal = err
 		warnings.WarnContext(ctx, "local transactions under XA will be refused",
 			"resource", protocol.HideCredentials(r.ID()), "err", r.refusal)

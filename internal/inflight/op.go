@@ -87,11 +87,11 @@ func (s *Scope) StartWrite(xid, what string) (*Op, error) {
 	return op, nil
 }
 
-// admitOp adds op to s, the initiator's scope. It returns false if s is sealed, or if op is a call and s ignores calls.
+// admitOp adds op to s, the initiator's scope. It returns false if s is sealed.
 func (s *Scope) admitOp(op *Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.tracker.admits(op.kind) {
+	if !s.tracker.admitsOps() {
 		return false
 	}
 	s.tracker.addOp(op, op.owner == s /* own */)

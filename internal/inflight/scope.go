@@ -10,7 +10,6 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight/ledger"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -49,9 +48,6 @@ type Scope struct {
 	runPath string
 	// businessKey is known only to the initiator.
 	businessKey string
-	// safeguards holds the optional checks that apply. The initiator uses its client's, and a handler uses its
-	// process's.
-	safeguards preset.Safeguard
 
 	// unawaited is true if the handler's caller may continue without waiting for it.
 	// See MarkUnawaited.
@@ -70,21 +66,10 @@ type Scope struct {
 }
 
 // newScope returns a scope without an id that serves call.
-func newScope(call ext.Call, safeguards preset.Safeguard) *Scope {
-	s := &Scope{safeguards: safeguards}
-	s.config = ledger.Config{
-		Call:                      call,
-		IgnoreLateReplies:         safeguards.Has(preset.FinishedCalls),
-		CheckpointAfterUnverified: safeguards.Has(preset.SuccessfulCalls),
-	}
+func newScope(call ext.Call) *Scope {
+	s := &Scope{config: ledger.Config{Call: call}}
 	s.ledger = ledger.New(&s.config)
-	s.tracker = tracker{
-		mu: &s.mu,
-		// Without the safeguard FinishedCalls, the failure of a call that the
-		// function has cancelled is reported to the commit too, so tm's
-		// RollbackOnFailedCall also applies to that call.
-		awaitsAbortedCalls: !safeguards.Has(preset.FinishedCalls),
-	}
+	s.tracker = tracker{mu: &s.mu}
 	return s
 }
 
@@ -98,14 +83,10 @@ func Open(xid string) *Scope { return OpenWith(xid, Settings{}) }
 
 // Settings describe a transaction that this process has begun.
 type Settings struct {
-	// Checked makes hazards such as orphans prevent the commit.
+	// Checked makes an orphan prevent the commit.
 	Checked bool
 	// Repeatable is true if the transaction has repeatable reads.
 	Repeatable bool
-	// IgnoreCalls makes End and Seal consider only writes, not calls.
-	IgnoreCalls bool
-	// Safeguards are the optional checks of the initiator's client.
-	Safeguards preset.Safeguard
 	// BusinessKey is included in the reports of hazards.
 	BusinessKey string
 	// Earlier is the record of the earlier attempts, if the transaction is a retry.
@@ -115,11 +96,10 @@ type Settings struct {
 // OpenWith is like [Open], but applies the given settings.
 func OpenWith(xid string, with Settings) *Scope {
 	call := ext.Call{XID: xid, Checked: with.Checked, Repeatable: with.Repeatable, Retry: with.Earlier.LastXID != ""}
-	s := newScope(call, with.Safeguards)
+	s := newScope(call)
 	s.config.ID = newID()
 	s.config.EarlierWork = with.Earlier.requestsWithWork
 	s.businessKey = with.BusinessKey
-	s.tracker.ignoresCalls = with.IgnoreCalls
 	initiators.Store(xid, s)
 	return s
 }
@@ -145,7 +125,7 @@ func newID() uint64 { return max(rand.Uint64(), 1) }
 // Enter creates the scope for a handler of call, and returns it with a context that carries it. The caller must End the
 // scope.
 func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
-	s := newScope(call, preset.OfProcess())
+	s := newScope(call)
 	// Only a caller that supports receipts sends a path, and only then does the
 	// scope need an id for the receipt.
 	if call.Path != "" {
@@ -233,15 +213,15 @@ func Unawaited(ctx context.Context, x string) bool {
 // IsInitiator reports whether s is the scope of the code that began the transaction.
 func (s *Scope) IsInitiator() bool { return s != nil && s.config.IsInitiator() }
 
-// Checked reports whether the transaction is checked, which means that hazards such as orphans prevent its commit
-// instead of only being reported.
+// Checked reports whether the transaction is checked, which means that an orphan prevents its commit instead of only
+// being reported.
 func (s *Scope) Checked() bool { return s != nil && s.config.Checked }
 
 // Repeatable reports whether the transaction has repeatable reads.
 func (s *Scope) Repeatable() bool { return s != nil && s.config.Repeatable }
 
-// Has reports whether a safeguard applies to the scope.
-func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }
+// UsesReceipts reports whether s is the initiator's scope, or that of a handler whose caller reads its receipt.
+func (s *Scope) UsesReceipts() bool { return s != nil && s.config.UsesReceipts() }
 
 // OwesReceipt reports whether s is a handler's scope. A handler's branches may become orphans unless its caller accepts
 // its reply.

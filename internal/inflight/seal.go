@@ -13,16 +13,13 @@ import (
 //
 // An operation is called awaited if it is running at Watch or Seal, or starts while
 // Seal waits. Only the failures of awaited operations are returned. An operation
-// whose context has already ended is normally not counted as awaited, because the
+// whose context has already ended is not counted as awaited, because the
 // application knows of that failure.
 
 // QuietPeriod is how long Seal keeps waiting after an awaited operation has succeeded. The operation's goroutine
 // probably has more to do, and sealing at once could let a debit through but refuse the matching credit. A commit that
 // finds no running operation does not wait.
 const QuietPeriod = 200 * time.Millisecond
-
-// Failures holds the first error among the awaited writes, and the first among the awaited calls.
-type Failures struct{ Write, Call error }
 
 // Watch marks the currently running operations as awaited, so that Seal reports their failures. Earlier failures are
 // not reported, because the application could see them before it requested the commit.
@@ -33,11 +30,10 @@ func (s *Scope) Watch() {
 }
 
 // Seal prepares the initiator's scope for the commit: it waits until no operation is running, and refuses writes from
-// then on. It returns the failures of the operations that it awaited.
+// then on. If an awaited operation fails, Seal returns that failure at once.
 //
-// Seal returns early if an awaited write fails. It also returns when ctx ends or the deadline passes, with an error
-// that names an operation that is still running.
-func (s *Scope) Seal(ctx context.Context, deadline time.Time) (Failures, error) {
+// Seal also returns when ctx ends or the deadline passes. err then names an operation that is still running.
+func (s *Scope) Seal(ctx context.Context, deadline time.Time) (failure, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.tracker.seal(ctx, deadline)

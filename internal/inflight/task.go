@@ -10,7 +10,6 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/connwait"
 	"github.com/qiao-tx/qiao/internal/hazard"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -28,8 +27,7 @@ var errEnded = errors.New("tm.Go was called after the function or handler had re
 // returns an error, fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 	t := &task{detached: ctx.Done() == nil} // detached: the caller's context can never be cancelled
-	parent := ctx
-	ctx, t.cancel = s.taskContext(context.WithValue(ctx, taskKey{&s.tracker}, t))
+	ctx, t.cancel = taskContext(context.WithValue(ctx, taskKey{&s.tracker}, t))
 	if err := s.addTask(t); err != nil {
 		defer t.cancel()
 		if err == errEnded {
@@ -55,21 +53,15 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 		// context's Done method. The derived context hides these calls from its
 		// parent, so it must be observed again.
 		err = fn(connwait.Observe(ctx, s.config.XID))
-		if errors.Is(err, context.Canceled) && parent.Err() != nil && !s.Has(preset.LastingTasks) {
-			err = fmt.Errorf("%w (%s)", err, cancelRemedy)
-		}
 	}()
 	return nil
 }
 
-const cancelRemedy = "if a deferred cancel or a time-out middleware has ended its context, set client.Config.Preset"
-
-// taskContext derives the context of a task. Code routinely cancels its context when
-// it returns, for example with a deferred cancel. So if the optional safeguard
-// LastingTasks is on, the task inherits only the deadline and not the cancellation.
-// A context that has already ended stays ended.
-func (s *Scope) taskContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !s.Has(preset.LastingTasks) || ctx.Err() != nil {
+// taskContext derives the context of a task. Code routinely cancels its context when it returns, for example with a
+// deferred cancel. So the task inherits only the deadline and not the cancellation. A context that has already ended
+// stays ended.
+func taskContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx.Err() != nil {
 		return context.WithCancel(ctx)
 	}
 	if deadline, ok := ctx.Deadline(); ok {

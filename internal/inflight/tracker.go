@@ -25,7 +25,7 @@ import (
 //
 // Invariants:
 //   - runningTasks is the number of tasks that are not done, and decisions is the sum of task.decisions.
-//   - err and each error in opFailures never change once they are set.
+//   - err and opFailure never change once they are set.
 //   - Every change that can end a wait is followed by wake.
 type tracker struct {
 	mu *sync.Mutex
@@ -44,8 +44,8 @@ type tracker struct {
 
 	// ops holds the running operations.
 	ops map[*Op]opState
-	// opFailures holds the first failures of awaited operations.
-	opFailures Failures
+	// opFailure is the first failure of an awaited operation.
+	opFailure error
 	// quietUntil is the end of the QuietPeriod, a short extra wait after an awaited
 	// operation has succeeded, in case its goroutine starts another. It is zero
 	// until an awaited operation has succeeded.
@@ -53,10 +53,6 @@ type tracker struct {
 	gate       gate
 	// startedWrite is true once the scope itself has started a write.
 	startedWrite bool
-	// ignoresCalls makes admits refuse all calls, so that only writes are tracked.
-	ignoresCalls bool
-	// awaitsAbortedCalls makes watchOps include the calls whose context has already ended.
-	awaitsAbortedCalls bool
 }
 
 // fail records err unless there is an earlier failure.
@@ -244,13 +240,8 @@ const (
 	gateSealed
 )
 
-// admits reports whether a new operation of the given kind may be added.
-func (tr *tracker) admits(kind opKind) bool {
-	if kind == callOp && tr.ignoresCalls {
-		return false
-	}
-	return tr.gate != gateSealed
-}
+// admitsOps reports whether a new operation may be added.
+func (tr *tracker) admitsOps() bool { return tr.gate != gateSealed }
 
 // addOp records op as running. own says whether the tracker's scope started it.
 func (tr *tracker) addOp(op *Op, own bool) {
@@ -273,24 +264,13 @@ func (tr *tracker) endOp(op *Op, err error) {
 		return
 	}
 	if err != nil {
-		tr.recordOpFailure(op, err)
+		tr.opFailure = cmp.Or(tr.opFailure, fmt.Errorf("%s was still running at the commit, and failed: %w", op.description, err))
 		return
 	}
 	// A call can start the quiet period but does not extend it, because it may be a poll that is repeated for the whole
 	// transaction.
 	if op.kind == writeOp || tr.quietUntil.IsZero() {
 		tr.quietUntil = time.Now().Add(QuietPeriod)
-	}
-}
-
-// recordOpFailure stores err if op is the first awaited operation of its kind to fail.
-func (tr *tracker) recordOpFailure(op *Op, err error) {
-	first := &tr.opFailures.Call
-	if op.kind == writeOp {
-		first = &tr.opFailures.Write
-	}
-	if *first == nil {
-		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.description, err)
 	}
 }
 
@@ -313,11 +293,10 @@ func (tr *tracker) ownRunningOp(kind opKind) *Op {
 
 // watchOps marks the running operations as awaited. It skips an aborted operation
 // (one whose context has ended), because the application already knows of that
-// failure. Aborted calls are included if awaitsAbortedCalls is set.
+// failure.
 func (tr *tracker) watchOps() {
 	for op, state := range tr.ops {
-		awaitsEvenIfAborted := op.kind == callOp && tr.awaitsAbortedCalls
-		if !op.aborted() || awaitsEvenIfAborted {
+		if !op.aborted() {
 			state.awaited = true
 			tr.ops[op] = state
 		}
@@ -325,20 +304,20 @@ func (tr *tracker) watchOps() {
 }
 
 // seal waits for the running operations, and then refuses new operations. See Scope.Seal.
-func (tr *tracker) seal(ctx context.Context, deadline time.Time) (Failures, error) {
+func (tr *tracker) seal(ctx context.Context, deadline time.Time) (failure, err error) {
 	tr.watchOps()
 	if tr.gate == gateOpen {
 		tr.gate = gateDraining
 	}
-	err := tr.drain(ctx, deadline)
+	err = tr.drain(ctx, deadline)
 	tr.gate = gateSealed
-	return tr.opFailures, err
+	return tr.opFailure, err
 }
 
-// drain blocks until no operation is running and the quiet period is over, or until an awaited write has failed. It
-// returns an error if ctx ends or the deadline passes while an operation is running.
+// drain blocks until no operation is running and the quiet period is over, or until an awaited operation has failed.
+// It returns an error if ctx ends or the deadline passes while an operation is running.
 func (tr *tracker) drain(ctx context.Context, deadline time.Time) error {
-	for tr.opFailures.Write == nil {
+	for tr.opFailure == nil {
 		wait := time.Until(deadline)
 		if len(tr.ops) == 0 {
 			wait = min(wait, time.Until(tr.quietUntil))

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/phasetwo"
 )
 
 // An action context is the JSON object that holds a branch's argument and metadata. keyActionContext is its key in the
@@ -176,9 +175,7 @@ func (c Context) Started() time.Time {
 //
 // When a Java participant adds a value during its try, it stores anything but a simple value as a string that contains
 // JSON. Decode parses such a string if the field's type requires it (see package exactjson).
-func Decode[T any](c Context) (arg T, err error) { return decode[T](c, phasetwo.Options{}) }
-
-func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
+func Decode[T any](c Context) (arg T, err error) {
 	if c == nil {
 		return arg, nil
 	}
@@ -191,7 +188,7 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 			return arg, fmt.Errorf("action context of the branch: %w", err)
 		}
 	}
-	if err := options.Unmarshal(raw, &arg); err != nil {
+	if err := exactjson.Unmarshal(raw, &arg); err != nil {
 		var zero T
 		return zero, fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
-	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -54,8 +53,7 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	if err != nil {
 		return err
 	}
-	options, _ := phasetwo.FromContext(ctx)
-	arg, err := decode[T](c, options)
+	arg, err := Decode[T](c)
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ func ExampleRegister() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "travel", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "travel"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -28,7 +28,6 @@ func ExampleRegister() {
 	defer coordinator.Close()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
-		Preset: 2,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"reflect"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -19,18 +18,16 @@ type BusinessActionContext struct {
 	BranchID      int64
 	ActionName    string
 	ActionContext map[string]json.RawMessage
-
-	options phasetwo.Options
 }
 
 // Get decodes the entry named key into the pointer into, as json.Unmarshal does. A whole number that is decoded into an
-// any becomes an int64, unless client.Config.FloatNumbers is set. A missing entry is an error.
+// any becomes an int64. A missing entry is an error.
 func (c *BusinessActionContext) Get(key string, into any) error {
 	raw, ok := c.ActionContext[key]
 	if !ok {
 		return fmt.Errorf("the action context of branch %d has no entry %q: tag the parameter with `tccParam:%q`", c.BranchID, key, key)
 	}
-	if err := c.options.Unmarshal(raw, into); err != nil {
+	if err := exactjson.Unmarshal(raw, into); err != nil {
 		return fmt.Errorf("entry %q of the action context of branch %d: %w", key, c.BranchID, err)
 	}
 	return nil
@@ -122,8 +119,7 @@ func falseAsError(ok bool, err error) error {
 
 func newBusinessActionContext(ctx context.Context, f fields) *BusinessActionContext {
 	b, _ := BranchFrom(ctx)
-	options, _ := phasetwo.FromContext(ctx)
-	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f, options: options}
+	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f}
 }
 
 // Prepare registers a branch and calls the service's prepare function, as Handle.Try does.

@@ -63,7 +63,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 		return err
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "bank", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "bank"})
 	if err != nil {
 		return err
 	}

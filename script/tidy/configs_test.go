@@ -39,16 +39,16 @@ func TestSampleConfigsOpen(t *testing.T) {
 
 func TestFaultsOfSampleConfigsAreFound(t *testing.T) {
 	tree := fstest.MapFS{
-		"README.md": {Data: []byte(`client.Config{Addresses: nodes, ApplicationID: name, Preset: 2, TM: tm.Config{Guard: g}}
+		"README.md": {Data: []byte(`client.Config{Addresses: nodes, ApplicationID: name, TM: tm.Config{Guard: g}}
 			qiao.Config{Resolver: r, ApplicationID: "a", Without: client.StrictWrites, TLS: &tls.Config{RootCAs: pool}}
-			client.Config{Addresses: nodes, Preset: 2}
+			client.Config{Addresses: nodes}
 			client.Config{Addresses: nodes, ApplicationID: "a"}`)},
 		"docs/a.md": {Data: []byte(`qiao.Config{Addresses: []string{"no-port"}, ApplicationID: "a"}
 			qiao.Config{Addresses: nodes, ApplicationID: "a", Preset: 1}
 			qiao.Config{Addresses: nodes, ApplicationID: "a", TM: tm.Config{Timeuot: d}}
 			qiao.Config{Addresses: nodes, ApplicationID: 7}
 			qiao.Config{Addresses: …}`)},
-		"a/a.go": {Data: []byte("// Package a:\n//\n//\tclient.Config{\n//\t\tApplicationID: \"a\", Preset: 2,\n//\t}\npackage a")},
+		"a/a.go": {Data: []byte("// Package a:\n//\n//\tclient.Config{\n//\t\tApplicationID: \"a\",\n//\t}\npackage a")},
 		"a/a_test.go": {Data: []byte(`package a
 			import qiao "` + module + `/client"
 			func Example() { _ = qiao.Config{Resolver: r, ApplicationID: "a"} }

@@ -17,7 +17,7 @@ func ExampleNewServer() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
 	if err != nil {
 		log.Fatal(err)
 	}

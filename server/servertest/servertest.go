@@ -4,7 +4,7 @@
 // Call [Start] in a test, or [NewServer] where there is no [testing.TB], and connect to the address:
 //
 //	c, err := client.Open(ctx, client.Config{
-//		Addresses: []string{servertest.Start(t)}, ApplicationID: "order-service", Preset: 2,
+//		Addresses: []string{servertest.Start(t)}, ApplicationID: "order-service",
 //	})
 //
 // [Hazards] returns the signs that one of the test's transactions may not have been atomic. To test your code under

@@ -79,7 +79,7 @@ func openService(t *testing.T, coordinator *txtest.Coordinator, name, table stri
 	_, err = plain.ExecContext(ctx, table)
 	require.NoError(t, errors.Join(err, datasource.CreateUndoTable(ctx, plain, datasource.SQLite), plain.Close()))
 
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: name, Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: name})
 	require.NoError(t, err)
 	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	require.NoError(t, err)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
-	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // This file decides which faults to inject into a flow, the operation under test.
@@ -148,7 +147,7 @@ type observed struct {
 	delivered map[int64]bool
 	// unverified lists the calls that succeeded without a receipt, the header that
 	// Qiao's middleware adds to a reply.
-	unverified []unverifiedCall
+	unverified []string
 	// lostLoads lists the queries that ran without the context of a transaction which then overwrote their columns.
 	lostLoads []string
 	// injected is true if the run reached the point of its fault.
@@ -159,9 +158,6 @@ type observed struct {
 	// compensated is true if the run did work that only the application's code can undo, such as a TCC try or a saga
 	// step.
 	compensated bool
-	// hasPreset is true if the process had a client with client.Config.Preset, a set
-	// of safety checks, when a transaction began.
-	hasPreset bool
 	// hasMessages is true once a relay has begun to send a message of the run.
 	hasMessages bool
 	// returned is true once Flow.Run has returned.
@@ -207,7 +203,6 @@ func (in *injector) update(change func(*observed)) {
 func (in *injector) noteBegin(xid, name string) {
 	in.update(func(o *observed) {
 		o.names[xid] = name
-		o.hasPreset = o.hasPreset || preset.OfProcess() != 0
 		if in.late != nil && in.fault == (fault{}) {
 			in.late.cleanXIDs[xid] = true
 		}

@@ -61,7 +61,7 @@ func TestAMessageThatStartsASagaPasses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := openShopWith(t, sqlite, datasource.AT, client.Config{Preset: 2})
+			s := openShopWith(t, sqlite, datasource.AT, client.Config{})
 			ship := s.shipping()
 			flow := s.flow(s.announce(func(ctx context.Context) error { return ship(broker(ctx)) }))
 			flow.Skip = nil

@@ -1,24 +1,11 @@
 package txtest
 
-import (
-	"github.com/qiao-tx/qiao/internal/hazard"
-	"github.com/qiao-tx/qiao/internal/preset"
-)
+import "github.com/qiao-tx/qiao/internal/hazard"
 
-// unverifiedCall is a call to another service that succeeded without a receipt. A
-// receipt is a header that lists the work done for a request. Qiao's middleware adds
-// it to each reply, so the called service probably lacks the middleware.
-type unverifiedCall struct {
-	name string
-	// failsTest is true if the process had a client whose preset, its set of safety
-	// checks, makes a missing receipt fail the test.
-	failsTest bool
-}
-
-// noteNoReceipt records a call of the current run that has succeeded without a receipt.
+// noteNoReceipt records a call of the current run that has succeeded without a receipt. A receipt is a header that lists
+// the work done for a request. Qiao's middleware adds it to each reply, so the called service probably lacks the middleware.
 func (in *injector) noteNoReceipt(name string) {
-	c := unverifiedCall{name, preset.OfProcess().Has(preset.TestedReceipts)}
-	in.update(func(o *observed) { o.unverified = append(o.unverified, c) })
+	in.update(func(o *observed) { o.unverified = append(o.unverified, name) })
 }
 
 // checkReceipts reports each route that replied without a receipt in any run. Unlike the comparison of tables, it finds
@@ -34,16 +21,11 @@ func (k *check) checkReceipts() {
 	}
 	var routes hazard.Routes
 	reported := map[routeKey]bool{}
-	for _, c := range k.unverified {
-		description := "no receipt from " + c.name
-		key := routeKey{routes.Of(c.name), k.inSkip(description)}
-		switch {
-		case reported[key], k.skips(description):
-			// Nothing is left to report.
-		case c.failsTest:
+	for _, name := range k.unverified {
+		description := "no receipt from " + name
+		key := routeKey{routes.Of(name), k.inSkip(description)}
+		if !reported[key] && !k.skips(description) {
 			k.t.Errorf("txtest: %s: %s", description, advice)
-		default:
-			k.t.Logf("txtest: %s: %s\nWith preset 2, this fails the test.", description, advice)
 		}
 		reported[key] = true
 	}

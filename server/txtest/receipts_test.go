@@ -47,7 +47,7 @@ func (s *shop) withoutMiddleware(w work) (call work, host string) {
 func doNothing(context.Context, string) error { return nil }
 
 func TestAForgottenMiddlewareFails(t *testing.T) {
-	s := openShopWith(t, sqlite, datasource.AT, client.Config{Preset: 2})
+	s := openShopWith(t, sqlite, datasource.AT, client.Config{})
 	inRun, _ := s.withoutMiddleware(func(ctx context.Context, order string) error {
 		return s.client.TM().Run(ctx, tm.Options{Name: "take"}, func(ctx context.Context) error { return take(s.db)(ctx, order) })
 	})
@@ -60,7 +60,7 @@ func TestAForgottenMiddlewareFails(t *testing.T) {
 }
 
 func TestAThirdPartyIsSuspendedOrSkipped(t *testing.T) {
-	s := openShopWith(t, sqlite, datasource.AT, client.Config{Preset: 2})
+	s := openShopWith(t, sqlite, datasource.AT, client.Config{})
 	mock, host := s.withoutMiddleware(doNothing)
 	assert.Empty(t, s.atomic(s.flow(func(ctx context.Context, order string) error {
 		outside, _ := tm.Suspend(ctx)

@@ -68,11 +68,9 @@ type Flow struct {
 // begin. Those get no faults.
 //
 // Atomic also checks slow calls, writes after the flow has returned, and modification times that a rollback leaves
-// changed. These checks fail the test only if the process has a client with client.Config.Preset. Otherwise their
-// findings are logged. A call that succeeds without a receipt, the header that
-// Qiao's middleware adds to each reply, points to a forgotten middleware. It fails
-// the test with preset 2, and is otherwise logged. With preset 2, the test also fails if a transaction overwrites a
-// column that it has loaded without its context.
+// changed. The test fails if a call succeeds without a receipt, the header that Qiao's middleware adds to each reply,
+// because that points to a forgotten middleware. It also fails if a transaction overwrites a column that it has loaded
+// without its context.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
 	c.exclusive.Lock()
@@ -88,23 +86,12 @@ func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	}
 	k.checkLoads()
 	// The stricter checks come last, so that their runs cannot affect the verdict of the others.
-	if !k.clean.hasPreset {
-		k.t = advisory{t}
-	}
 	for _, stricter := range []func() error{k.checkTimes, k.trySlowCalls, k.watchForLateWrites} {
 		if err := stricter(); err != nil {
 			k.t.Errorf("txtest: %v", err)
 			return
 		}
 	}
-}
-
-// advisory wraps a test so that Errorf only logs, and does not fail the test.
-type advisory struct{ testing.TB }
-
-func (a advisory) Errorf(format string, args ...any) {
-	a.Helper()
-	a.Logf(format+"\nWith client.Config.Preset, this fails the test.", args...)
 }
 
 // check holds the state of one call of Atomic.
@@ -119,7 +106,7 @@ type check struct {
 	undone *result
 	late   <-chan ext.Hazard
 	// unverified lists the calls that succeeded without a receipt, over all runs.
-	unverified []unverifiedCall
+	unverified []string
 	// ignoresMessages is true once a relay has failed to send the flow's messages in time.
 	ignoresMessages bool
 }
@@ -393,13 +380,13 @@ func (r *result) advice() string {
 	case r.err != nil:
 		return writeOutsideAdvice
 	case f.at.kind == reply:
-		return "A call that is given up may still succeed. Set client.Config.Preset, and cancel the call's context before a fallback or a retry begins."
+		return "A call that is given up may still succeed. Cancel the call's context before a fallback or a retry begins."
 	case len(r.names) > 1:
 		return "The flow ran several transactions, and a failed one may have left something, also in a variable. " + writeOutsideAdvice
 	case f.repeats:
-		return "Proxies and clients repeat calls. Set client.Config.Preset or tm.Config.Checked, or make the callee idempotent."
+		return "Proxies and clients repeat calls. Keep client.CheckedCommits on, or make the callee idempotent."
 	}
-	return "Look for an error that is ignored, or for a call that is retried without tm.Config.Checked."
+	return "Look for an error that is ignored, or for a call that is retried without client.CheckedCommits."
 }
 
 // footprint lists the table and column of each change that the run has made, apart from timestamps.

@@ -74,10 +74,6 @@ func startLoad(ctx context.Context, addresses []string, callers int, timeout tim
 	l.lastRow.Store(time.Now().UnixNano())
 	c, err := client.Open(ctx, client.Config{
 		Addresses: addresses, ApplicationID: "failover", Logger: slog.New(slog.DiscardHandler), TMTimeout: max(15*time.Second, timeout), RMTimeout: timeout,
-		// Of the preset's safety checks, keep only FailFast, which fails requests
-		// quickly during an outage. The run thus checks that a change of leader does
-		// not look like an outage.
-		Preset: 2, Without: ^client.FailFast,
 	})
 	if err != nil {
 		return nil, err

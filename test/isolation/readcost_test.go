@@ -255,7 +255,7 @@ func BenchmarkCheckedQuery(b *testing.B) {
 			plain, err := sql.Open(p.driver, p.dsn)
 			require.NoError(b, err)
 			defer plain.Close()
-			c, err := client.Open(b.Context(), client.Config{Addresses: []string{servertest.Start(b)}, ApplicationID: "reader", Preset: 2})
+			c, err := client.Open(b.Context(), client.Config{Addresses: []string{servertest.Start(b)}, ApplicationID: "reader"})
 			require.NoError(b, err)
 			defer c.Close(b.Context())
 			checked, err := datasource.Open(b.Context(), c.RM(), datasource.Config{Driver: p.driver, DSN: p.dsn})

@@ -21,7 +21,7 @@ import (
 
 // underPreset2 opens the database under preset 2 for an additional Go service, which runs until the test ends.
 func (m *mixed) underPreset2(t *testing.T) *sql.DB {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{m.tc.Address()}, ApplicationID: "reader", Preset: 2, Without: ^client.CommittedReads})
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{m.tc.Address()}, ApplicationID: "reader", Without: ^client.CommittedReads})
 	require.NoError(t, err)
 	cfg := datasource.Config{Driver: "mysql", DSN: m.dsn, LockWait: 50 * time.Millisecond}
 	if strings.HasPrefix(m.dsn, "postgres:") {

@@ -21,7 +21,7 @@ import (
 // coordinator cannot track reads, so with it the queries must lock the row, and log one warning.
 func testPreset2(e *env) error {
 	log := new(syncbuf.Buffer)
-	app := e.open(client.Config{Preset: 2, Without: client.CheckedCommits})
+	app := e.open(client.Config{Without: client.CheckedCommits})
 	db := e.joinWith(app, datasource.Config{Driver: "mysql", DSN: e.dsn, LockWait: patience, Log: slog.New(slog.NewTextHandler(log, nil))})
 	deposit := func(outcome error) error {
 		return app.TM().Run(e.t.Context(), tm.Options{Timeout: ampleTimeout, Retries: 20}, func(ctx context.Context) error {

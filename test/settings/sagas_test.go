@@ -36,7 +36,7 @@ func (d *database) startReplica(t *testing.T, node string, flows ...saga.Registr
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, store.Close()) })
 	r := &replica{store: store}
-	r.Engine, err = saga.Open(ctx, saga.Config{Store: store, Preset: 2, Logger: slog.New(slog.NewTextHandler(&r.logged, nil))})
+	r.Engine, err = saga.Open(ctx, saga.Config{Store: store, Logger: slog.New(slog.NewTextHandler(&r.logged, nil))})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = r.Close(ctx) })
 	require.NoError(t, r.Register(ctx, flows...))

@@ -356,7 +356,7 @@ func runService(ctx context.Context, coordinator, dsn string, transfers bool) er
 	if err != nil {
 		return err
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "bank", Preset: 2, Logger: slog.New(slog.DiscardHandler)})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "bank", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}

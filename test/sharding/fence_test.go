@@ -148,7 +148,7 @@ func TestShardedFenceRefusesAKeyThatPhaseTwoWouldLack(t *testing.T) {
 // testActions runs an action and a call with a compensation in global transactions, and then cleans their records.
 func testActions(t *testing.T, f *fence.Fence, balanceOf func(account int) int) {
 	ctx := t.Context()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "bank", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "bank"})
 	require.NoError(t, err)
 	defer c.Close(ctx)
 	adding := func(amount int) func(context.Context, *sql.Tx, int) error {

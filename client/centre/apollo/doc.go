@@ -5,7 +5,7 @@
 //	app, err := apollo.New(apollo.Config{Servers: []string{"apollo.internal:8080"}})
 //	…
 //	cfg, err := client.FromCentre(ctx, app.Centre(""), client.Config{
-//		Addresses: []string{"10.0.0.1:8091"}, ApplicationID: "orders", Preset: 2,
+//		Addresses: []string{"10.0.0.1:8091"}, ApplicationID: "orders",
 //	})
 //
 // Each setting is an item in one Apollo namespace, as in Seata's Java client

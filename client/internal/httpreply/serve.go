@@ -24,7 +24,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -154,12 +153,12 @@ func (w *writer) adopt(receipts []string) {
 }
 
 // NoteLateStatus handles a status that the handler sets after it has already set a
-// successful one. The caller never sees the second status. If it is 500 or higher
-// and the optional safeguard FinishedCalls is on, NoteLateStatus fails the call.
+// successful one. The caller never sees the second status. If it is 500 or higher,
+// NoteLateStatus fails the call.
 // When an inner middleware recovers from a panic, this late status is the only sign
 // of the panic that Qiao gets.
 func NoteLateStatus(scope *inflight.Scope, status int) {
-	if status >= http.StatusInternalServerError && scope.Has(preset.FinishedCalls) {
+	if status >= http.StatusInternalServerError {
 		scope.Fail(fmt.Errorf("the handler has set status %d after its reply had begun", status))
 	}
 }
@@ -175,8 +174,8 @@ func IsSafe(method string) bool {
 
 // checkAccepted reports a hazard, a warning to operators, if the handler replied 202
 // Accepted without having done any work. The handler then promises to do the work
-// later, when the transaction may have ended. In a checked transaction, whose commit
-// requires matching receipts, the call also fails.
+// later, when the transaction may have ended. If the caller uses receipts, the call also
+// fails. Seata's client sends the transaction with every call, also with those that are meant to outlast it.
 //
 // Safe methods such as GET are exempt, because their 202 only means that earlier work is still in progress.
 func (w *writer) checkAccepted(r *http.Request) {
@@ -193,7 +192,7 @@ func (w *writer) checkAccepted(r *http.Request) {
 
 	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
 	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.Active(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
-	if w.scope.Checked() {
+	if w.scope.UsesReceipts() {
 		w.scope.Fail(errors.New(cause + "; " + ext.HazardEarlyReply.Remedy()))
 	}
 }

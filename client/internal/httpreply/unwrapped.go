@@ -20,9 +20,8 @@ import (
 //
 // A handler may use a type assertion to reach the ResponseWriter of its own
 // middleware, and a wrapper would break that assertion. So only well-known writer
-// types are wrapped. The exception is a checked transaction, whose commit requires
-// matching receipts. The application has opted into that check, so it may change how
-// the program behaves.
+// types are wrapped. The exception is a caller that uses receipts, because only the
+// wrapper can give it an exact one.
 func MayWrap(ctx context.Context, w http.ResponseWriter) bool {
 	t := reflect.TypeOf(w)
 	if t.Kind() == reflect.Pointer {
@@ -33,7 +32,7 @@ func MayWrap(ctx context.Context, w http.ResponseWriter) bool {
 		reflect.TypeFor[writer]().PkgPath():
 		return true
 	}
-	return inflight.ScopeOf(ctx).Checked()
+	return inflight.ScopeOf(ctx).UsesReceipts()
 }
 
 // ServeUnwrapped is like Serve, but lets the handler write to w directly. The reply may then start at any time, so a

@@ -13,7 +13,6 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // This file buffers the reply of an HTTP handler that runs in a global transaction.
@@ -179,16 +178,15 @@ func (w *writer) FlushError() error {
 }
 
 // ignoresFlush reports whether to ignore a flush, and keep the reply to an unsafe HTTP/1.0 request buffered until the
-// handler returns. This applies if the optional safeguard FinishedCalls is on,
-// unless the handler declares that the reply is a stream. nginx, which uses HTTP/1.0
-// by default, would buffer such a reply anyway.
+// handler returns. This applies unless the handler declares that the reply is a stream. nginx, which uses HTTP/1.0 by
+// default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
 	if !w.unsafeHTTP10 || w.headerSent {
 		return false
 	}
 	isStream := strings.HasPrefix(w.headerSnapshot.Get("Content-Type"), "text/event-stream") ||
 		w.headerSnapshot.Get("X-Accel-Buffering") == "no"
-	return !isStream && w.scope.Has(preset.FinishedCalls)
+	return !isStream
 }
 
 // release passes everything that the handler has written so far to base. If this starts the reply, the headers carry a

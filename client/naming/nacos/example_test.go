@@ -19,7 +19,6 @@ func Example() {
 		// Remember caches the nodes in a file, so that the service can start while Nacos is down.
 		Resolver:      naming.Remember(r, "/var/lib/order/coordinators"),
 		ApplicationID: "order",
-		Preset:        2,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -14,7 +14,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer r.Close() // Deferred calls run in reverse order, so the client is closed first.
-	c, err := client.Open(context.Background(), client.Config{Resolver: r, ApplicationID: "order", Preset: 2})
+	c, err := client.Open(context.Background(), client.Config{Resolver: r, ApplicationID: "order"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -16,7 +16,7 @@ func ExampleRegistry_Centre() {
 	}
 	defer r.Close() // Deferred calls run in reverse order, so the client is closed first.
 	// The centre maps the group to a cluster, whose nodes are in the registry.
-	cfg, err := client.FromCentre(ctx, r.Centre(""), client.Config{ApplicationID: "order", Group: "order_group", Resolver: r, Preset: 2})
+	cfg, err := client.FromCentre(ctx, r.Centre(""), client.Config{ApplicationID: "order", Group: "order_group", Resolver: r})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -7,7 +7,7 @@ package capability
 import (
 	"context"
 
-	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -43,7 +43,7 @@ type DecisionChecker interface {
 
 // ReadTracker sends the requests that check, without locks, that a query has seen
 // only committed values, and that a later write does not overwrite a value that has
-// changed since that query. Preset 2, the recommended set of safety checks, uses them.
+// changed since that query. The safeguard CommittedReads uses them.
 // CheckRead and CheckWrites fail with errors.ErrUnsupported unless TracksReads
 // reports true.
 type ReadTracker interface {
@@ -82,14 +82,14 @@ func Of(c rm.Coordinator) (s Set) {
 	return s
 }
 
-// Safeguards returns the safeguards (the preset's safe defaults) of the coordinator's client. If a wrapper hides the
-// client, the safeguards of the process are returned instead, because wrapping must not turn them off.
-func Safeguards(c rm.Coordinator) preset.Safeguard {
-	var p preset.Provider
+// Without returns the safeguards that the coordinator's client has turned off. If a wrapper hides the client, all
+// safeguards are on.
+func Without(c rm.Coordinator) safeguard.Set {
+	var p safeguard.Provider
 	if !find(c, &p) {
-		return preset.OfProcess()
+		return 0
 	}
-	return p.Safeguards()
+	return p.Without()
 }
 
 // find sets *target to the outermost coordinator in c's chain of wrappers that implements T, and reports whether there

@@ -107,10 +107,9 @@ type Function struct {
 	// caller.
 	Dynamic, Catches bool
 	// Reads means that the function may read tables. The executor sets this field,
-	// and only if queries must lock their rows (LockReads).
+	// and only if the data source protects its queries.
 	Reads bool
-	// Effects is filled in by the executor, and only if the client has a preset (a
-	// set of optional safety checks).
+	// Effects is filled in by the executor, and only if it chooses how to protect each query.
 	meta.Effects
 	// Suspect means that the function may write although it is declared not to. Programs use such functions to issue
 	// sequence numbers, so AT only reports the call and does not refuse it.

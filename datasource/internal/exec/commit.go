@@ -97,7 +97,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	undoErr, commitErr := t.writeUndoAndCommit(ctx, xid, id)
 	if undoErr == nil && commitErr == nil {
 		t.reportLostLoads(ctx)
-		if c.source.LockReads {
+		if c.source.ProtectsReads() {
 			// Remember these locks, so that a later query of the global transaction
 			// need not request them again.
 			t.locks.NoteHeld(lockkey.Exclusive(t.journal.Locks.String()))

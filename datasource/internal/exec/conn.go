@@ -175,20 +175,19 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 //
 // Protecting a read keeps it from returning values that another global transaction
 // may still roll back. If the user has asked for that (LockReads), a query that
-// cannot be protected is refused. If it comes from a preset, the SDK's recommended
-// safety checks (PresetReads), the query runs anyway, with a warning.
+// cannot be protected is refused. Otherwise it runs anyway, with a warning.
 func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
 	call.LocksReads, err = c.mustLockReads(ctx, scope, r.Parsed)
-	if call.LocksReads && c.source.PresetReads {
-		// presetCanProtect takes mustLockReads's error as the obstacle, and may turn it into a warning.
-		call.LocksReads, err = c.presetCanProtect(ctx, scope, r, err)
+	if call.LocksReads && c.source.ChoosesProtection() {
+		// canProtect takes mustLockReads's error as the obstacle, and may turn it into a warning.
+		call.LocksReads, err = c.canProtect(ctx, scope, r, err)
 	}
 	if err != nil {
 		return call, calls, strategy.ExplainRead(c.dialect, err)
 	}
-	if call.LocksReads && c.source.PresetReads {
-		if err := c.choosePresetRead(ctx, scope, &call); err != nil {
+	if call.LocksReads && c.source.ChoosesProtection() {
+		if err := c.chooseProtection(ctx, scope, &call); err != nil {
 			return call, calls, err
 		}
 	}

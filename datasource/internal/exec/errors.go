@@ -58,10 +58,7 @@ func (c *Conn) addWorkaround(ctx context.Context, query string, err error) error
 	}
 
 	scope, _ := c.scope(ctx)
-	// XA is offered only if the user has not asked for locking reads. PresetReads
-	// means that those are only a default.
-	userLocksReads := c.source.LockReads && !c.source.PresetReads
-	xaAvailable := c.caps.XA && !c.source.OnlyAT && !userLocksReads
+	xaAvailable := c.caps.XA && !c.source.OnlyAT && !c.source.LockReads // LockReads rules out AlsoXA
 	switch {
 	case scope.LocksOnly: // The work is outside of global transactions, and only respects their locks.
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
@@ -84,14 +81,14 @@ func (deadlockVictim) Is(target error) bool {
 }
 
 // markDeadlock wraps a database deadlock error in deadlockVictim, so that callers can retry it like a deadlock on
-// global locks. With BareDeadlockErrors, and in a local transaction of a saga step or TCC function, it unwraps err down
-// to the driver's own error instead. Other errors are returned unchanged.
+// global locks. In a local transaction of a saga step or TCC function, it unwraps err down to the driver's own error
+// instead. Other errors are returned unchanged.
 func (c *Conn) markDeadlock(err error) error {
 	if err == nil || !c.dialect.Classify(err).Is(dialect.Victim) {
 		return err
 	}
 	inCallback := c.tx != nil && c.tx.state.Scope().Callback()
-	if !c.source.BareDeadlockErrors && !inCallback {
+	if !inCallback {
 		return deadlockVictim{err}
 	}
 	for c.dialect.Classify(errors.Unwrap(err)).Is(dialect.Victim) {

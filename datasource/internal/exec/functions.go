@@ -70,9 +70,8 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 		return Result{}, err
 	}
 	// This query cannot lock the rows that it reads. Refuse it if the user has asked
-	// for such locks. If they are only a default (PresetReads), run it with a
-	// warning.
-	if call.LocksReads && !t.conn.source.PresetReads {
+	// for such locks. Otherwise run it with a warning.
+	if call.LocksReads && t.conn.source.LockReads {
 		return Result{}, refusal
 	}
 	if call.LocksReads {

@@ -12,19 +12,14 @@ import (
 
 var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 
-// By default, a query may return values that another global transaction later rolls
-// back. With the setting LockReads, a query takes global locks on the rows that it
-// reads. The user can turn that on, and a query that cannot lock its rows is then
-// refused. A preset (the SDK's recommended safety checks) can also turn it on, which
-// sets PresetReads, and such a query then only gets a warning. A context from
-// AllowDirty exempts a query or a transaction.
+// This file decides whether a query needs protection from values that another global transaction later rolls back.
+// Under the setting LockReads, a query takes global locks on the rows that it reads, and is refused if it cannot. For
+// the default protection, see committedreads.go. A context from AllowDirty exempts a query or a transaction.
 
 // hidesReadOnly reports whether a read-only transaction must be begun as an ordinary one. Under LockReads, queries get
 // locking clauses, which servers refuse in a read-only transaction. The executor then rejects writes itself.
 func (t *Tx) hidesReadOnly() bool {
-	s := t.conn.source
-	userLocksReads := s.LockReads && !s.PresetReads
-	return t.options.ReadOnly && userLocksReads && t.state.Scope().XID != "" && !t.allowsDirty
+	return t.options.ReadOnly && t.conn.source.LockReads && t.state.Scope().XID != "" && !t.allowsDirty
 }
 
 // driverOptions returns the options with which the driver begins the transaction.
@@ -53,10 +48,10 @@ func (c *Conn) mustLockReads(ctx context.Context, scope Scope, st *sqlparse.Stat
 	if c.tx != nil && (c.tx.allowsDirty || c.tx.state.Failed()) {
 		return false, nil
 	}
-	if scope.Repeatable() && !c.source.LockReads {
+	if scope.Repeatable() && !c.source.ProtectsReads() {
 		return false, errReadsNotChecked
 	}
-	if st.Reads == nil { // Reads is set only under LockReads.
+	if st.Reads == nil { // Reads is set only if the data source protects its reads.
 		return false, nil
 	}
 
@@ -65,7 +60,7 @@ func (c *Conn) mustLockReads(ctx context.Context, scope Scope, st *sqlparse.Stat
 		return false, nil
 	}
 	if err := c.checkReplica(ctx, st); err != nil {
-		return false, err // with true, a preset might run the query without locks
+		return false, err // with true, the query might run without locks
 	}
 	return true, obstacle
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Preset 2 prevents a lost update only if the query that loads the value has the transaction's context. This file warns
+// AT prevents a lost update only if the query that loads the value has the transaction's context. This file warns
 // about a "lost load": a query without that context, whose value the same goroutine then overwrites with the context.
 // A query without the context is not reported by itself, because it may fill a cache of settings.
 

@@ -10,10 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-var errReadsNotChecked = fmt.Errorf("%w: the data source does not check its reads; open it with OpenDB or under preset 2, "+
+var errReadsNotChecked = fmt.Errorf("%w: the data source does not check its reads; take client.CommittedReads out of Without, "+
 	"or give the statement a context of datasource.AllowDirty", protocol.ErrCannotValidate)
 
-// admitUnprotected handles a query that a preset cannot fully protect. It returns an error if the transaction has
+// admitUnprotected handles a query that AT cannot fully protect. It returns an error if the transaction has
 // repeatable reads, and otherwise logs a warning. It does nothing if obstacle is nil.
 func (c *Conn) admitUnprotected(ctx context.Context, scope Scope, r Request, obstacle error) error {
 	if obstacle == nil {

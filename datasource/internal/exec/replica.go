@@ -39,11 +39,9 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	if plan.Writes(st) {
 		return nil
 	}
-	// checkReplica is called only for queries that AT protects. AT always adds a
-	// locking clause to them if the user has asked for that, rather than a preset
-	// (the SDK's recommended safety checks).
-	addsLockingClause := !s.PresetReads && !s.CommittedReads
-	isLockingRead := st.Reads.Lock != "" || addsLockingClause
+	// checkReplica is called only for queries that AT protects. Without CommittedReads that means LockReads, under which
+	// AT adds a locking clause to them.
+	isLockingRead := st.Reads.Lock != "" || !s.CommittedReads
 	if isLockingRead && detector.ReplicaRejectsLocks() {
 		return nil
 	}

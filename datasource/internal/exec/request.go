@@ -41,17 +41,14 @@ func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.source.LockReads {
+	if c.source.ProtectsReads() {
 		st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.session.QuoteMode(), query, st.Kind)
 		if err != nil {
 			return nil, err
 		}
 	}
-	// Under preset 2 (the recommended safety checks), a plain query is checked with the
-	// coordinator instead of locking its rows. That check leaves out correlated
-	// subqueries.
-	checksQueries := c.source.CommittedReads && c.source.PresetReads
-	if checksQueries && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
+	// The check at the coordinator, which replaces the locks of a plain query, leaves out correlated subqueries.
+	if c.source.ChoosesProtection() && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
 		st.Reads.OmitCorrelated()
 	}
 	return st, nil

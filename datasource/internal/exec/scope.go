@@ -30,7 +30,7 @@ func (s *Source) scope(ctx context.Context) Scope {
 	if respect || (!set && s.GlobalLocks) { // the context overrides the data source's setting
 		return Scope{LocksOnly: true, Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
-	if set || !s.ChecksCallbacks || sqlctx.IsBookkeeping(ctx) {
+	if set || sqlctx.IsBookkeeping(ctx) {
 		return Scope{}
 	}
 	if xid.Owner(ctx) == "" && !sqlctx.IsCallback(ctx) {

@@ -43,7 +43,7 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 
 	whole := &sqlparse.Statement{Kind: sqlparse.Local} // stands for the unsplit text
 	protected := false
-	var presetQueries []Request // the queries that a preset can protect only if the text is split
+	var queries []Request // the queries that can be protected only if the text is split
 	for i, text := range texts {
 		st, err := c.parseCached(text)
 		if err != nil {
@@ -53,12 +53,9 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
 		locksReads, err := c.mustLockReads(ctx, scope, st)
-		if locksReads && c.source.PresetReads {
-			// The query's locks come from a preset (the SDK's recommended safety
-			// checks), which must not break a working program. So they do not force
-			// a split, because some drivers can run a whole text that could not be
-			// run in parts.
-			presetQueries = append(presetQueries, Request{SQL: text, Parsed: st})
+		if locksReads && c.source.ChoosesProtection() {
+			// The query does not force a split, because some drivers can run a whole text that could not be run in parts.
+			queries = append(queries, Request{SQL: text, Parsed: st})
 			locksReads = false
 		} else if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, strategy.ExplainRead(c.dialect, err))
@@ -70,7 +67,7 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 
 	r.Parsed = whole
 	if !protected {
-		for _, query := range presetQueries {
+		for _, query := range queries {
 			if err := c.admitUnprotected(ctx, scope, query, errSeveralQueries); err != nil {
 				return nil, err
 			}

@@ -38,21 +38,19 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	t.answers.StartStatement(call.Request.SQL)
 	earlierGrants := t.locks.Grants()
 
-	// If the protection of reads comes from a preset (the SDK's recommended safety
-	// checks), it falls back to weaker protection instead of refusing the query.
-	// That needs state across attempts.
-	var preset *presetRead
-	if call.LocksReads && t.conn.source.PresetReads {
-		preset = t.newPresetRead(call)
-		defer preset.close()
+	// CommittedReads falls back to weaker protection instead of refusing a query. That needs state across attempts.
+	var read *committedRead
+	if call.LocksReads && t.conn.source.ChoosesProtection() {
+		read = t.newCommittedRead(call)
+		defer read.close()
 	}
 	var s statement
 	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
 		var err error
-		if preset != nil {
-			err = s.tryPreset(ctx, a, call, preset)
+		if read != nil {
+			err = s.tryCommittedRead(ctx, a, call, read)
 		} else {
 			err = s.try(ctx)
 		}

@@ -48,16 +48,14 @@ func (s *statementSet) update(statement string, member bool) (wasMember bool) {
 	return wasMember
 }
 
-// warnOfFallback warns, once for the data source, that the coordinator does not
-// support preset 2, so that queries lock their rows instead. A preset is a numbered
-// set of safety checks. Preset 2 checks a query's result with the coordinator, and
-// preset 1 takes global locks on the query's rows.
+// warnOfFallback warns, once for the data source, that the coordinator does not track reads, so that queries lock their
+// rows instead.
 func (c *Conn) warnOfFallback(ctx context.Context) {
 	c.source.warnedOfFallback.Do(func() {
-		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so preset 2 falls back to the locks of preset 1: "+
+		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so queries lock their rows: "+
 			"transactions that read the same row run one at a time, and a change by a program without Qiao is noticed "+
 			"only if one data source both loads and saves the row",
-			"remedy", "use a current Qiao coordinator on its embedded log, or with store.elect; or read rows that everybody reads with a context of datasource.AllowDirty",
+			"remedy", "use Qiao's coordinator on its embedded log, or with store.elect; or read rows that everybody reads with a context of datasource.AllowDirty",
 			"resource", protocol.HideCredentials(c.source.ResourceID))
 	})
 }
@@ -66,10 +64,7 @@ func (c *Conn) warnOfFallback(ctx context.Context) {
 // checked. obstacle is the reason. It warns once for each statement, and reports
 // whether this call logged the warning.
 func (c *Conn) warnUnprotected(ctx context.Context, r Request, obstacle error) bool {
-	message := "a query does not lock its rows, so a write that depends on it can lose an update"
-	if c.source.CommittedReads {
-		message = "a query is not fully checked, so it may return a value that is rolled back later, and a write that depends on it can lose an update"
-	}
+	const message = "a query is not fully checked, so it may return a value that is rolled back later, and a write that depends on it can lose an update"
 	statement := r.Parsed.Reads.Summary
 	alreadyWarned := c.source.warnedStatements.update(statement, true /* member */)
 	if alreadyWarned {

@@ -117,7 +117,7 @@ func (c *Call) MayOutlast() { c.mayOutlast = true }
 // Verified call contributes the reply's receipt. An Unverified or Replayed call contributes its own path as unverified.
 // A failed call contributes nothing.
 func (l *Ledger) Settle(c *Call, reply Reply) {
-	if l.sealed && c.outcome == Unanswered && l.config.IgnoreLateReplies {
+	if l.sealed && c.outcome == Unanswered {
 		// The scope's function has returned, so it cannot have seen this reply.
 		return
 	}

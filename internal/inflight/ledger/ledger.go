@@ -39,10 +39,6 @@ type Config struct {
 	// EarlierWork holds the requests that may have done work in earlier attempts of the transaction. Only the initiator
 	// knows them.
 	EarlierWork RequestSet
-	// IgnoreLateReplies makes the ledger ignore a call's first outcome if it arrives after Seal.
-	IgnoreLateReplies bool
-	// CheckpointAfterUnverified makes a checkpoint due after a call has succeeded without a complete receipt.
-	CheckpointAfterUnverified bool
 }
 
 // IsInitiator reports whether the scope is that of the code that began the transaction.
@@ -147,7 +143,7 @@ func (l *Ledger) HasStarted() bool { return l.HasBranches() || l.HasCalls() || l
 func (l *Ledger) Receipt() ext.Receipt { return l.receipt(l.config.UsesReceipts() /* listSelf */) }
 
 // Seal records that the scope's function or handler has returned, and returns the final receipt. That receipt lists the
-// scope only if it has issued a mark. For the effects on later work, see IssueMark and Config.IgnoreLateReplies.
+// scope only if it has issued a mark. For the effects on later work, see IssueMark and Settle.
 func (l *Ledger) Seal() ext.Receipt {
 	l.sealed = true
 	return l.receipt(l.markIssued /* listSelf */)

@@ -75,7 +75,7 @@ func (l *Ledger) needsCheckpointAfter(c *Call) bool {
 	if c.mayLeaveOrphans() {
 		return true
 	}
-	return l.config.CheckpointAfterUnverified && c.excusesPeriods() && !c.mayWorkAfterReply()
+	return c.excusesPeriods() && !c.mayWorkAfterReply()
 }
 
 // BeginCheckpoint reports whether a checkpoint must be sent before the next call, and returns the number of the period

@@ -27,7 +27,7 @@ func main() {
 
 // run places a few orders. The databases are SQLite files in dir.
 func run(ctx context.Context, coordinator, dir string) error {
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop"})
 	if err != nil {
 		return err
 	}

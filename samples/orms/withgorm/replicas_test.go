@@ -69,7 +69,7 @@ func TestReplicas(t *testing.T) {
 }
 
 func testReplicas(t *testing.T, server, driver, primaryDSN, replicaDSN, isReplicaQuery string) {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "orms", Preset: 2})
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "orms"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
 	toGORM := func(pool *sql.DB, err error) *gorm.DB {

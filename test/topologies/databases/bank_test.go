@@ -95,7 +95,7 @@ type service struct {
 }
 
 func (b *bank) open(application string, cfg datasource.Config) service {
-	c, err := client.Open(b.t.Context(), client.Config{Addresses: []string{b.api.Server}, ApplicationID: application, Preset: 2})
+	c, err := client.Open(b.t.Context(), client.Config{Addresses: []string{b.api.Server}, ApplicationID: application})
 	require.NoError(b.t, err)
 	b.t.Cleanup(func() { _ = c.Close(context.Background()) })
 	cfg.Driver = b.driver

@@ -20,7 +20,7 @@ func TestDoctorNotesServicesWithoutAPreset(t *testing.T) {
 	address := servertest.Start(t)
 	for _, cfg := range []client.Config{
 		{ApplicationID: "stock"}, {ApplicationID: "cart"}, {ApplicationID: "stock"},
-		{ApplicationID: "orders", Preset: 1}, {ApplicationID: "payments", Preset: 2},
+		{ApplicationID: "orders", Preset: 1}, {ApplicationID: "payments"},
 	} {
 		cfg.Addresses = []string{address}
 		c, err := client.Open(t.Context(), cfg)

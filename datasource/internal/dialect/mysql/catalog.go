@@ -39,7 +39,7 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 		writes, calls := sqlparse.Body(schema.MySQL, overload.Body)
 		if overload.Hidden && !overload.Writes {
 			writes, err = d.probeHiddenFunction(ctx, q, scratch, call)
-			if sqlerr.Transient(err) { // After a refusal, a preset or a saga's step would run the statement unprotected.
+			if sqlerr.Transient(err) { // After a refusal, a query or a saga's step would run unprotected.
 				return f, wrap.NotRepeatable(err)
 			}
 			if err != nil {

@@ -99,7 +99,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, mode rerunMode) erro
 		id := d.identity()
 		if reason, ok := a.accepted[id]; ok {
 			delete(a.unconfirmed, id)
-			return a.warnOrFail(ctx, d, reason)
+			return a.failUnproven(ctx, d, reason)
 		}
 	}
 
@@ -138,7 +138,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, mode rerunMode) erro
 		case w.isCleanSince(seenAt), a.locksKeptRowsStable(ctx, d, mode):
 			return nil
 		case !a.mayRecheck(w):
-			return a.warnOrFail(ctx, d, errors.New("its rows keep being rolled back"))
+			return a.failUnproven(ctx, d, errors.New("its rows keep being rolled back"))
 		}
 
 		// The rows are free, but the answer is not proven. Read the rows again.
@@ -186,7 +186,7 @@ func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
 
 // resolveWithoutRerun decides the outcome for a statement that cannot run again, and whose answer a recheck has not
 // confirmed. It fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a
-// warning, or is left to warnOrFail. An unknown result is accepted silently if there
+// warning, or is left to failUnproven. An unknown result is accepted silently if there
 // was no sign of a holder, and so is an answer from a snapshot without uncommitted
 // changes.
 func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
@@ -203,7 +203,7 @@ func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, resu
 	if !metHolder {
 		return a.warn(ctx, w.dependency, reason)
 	}
-	return a.warnOrFail(ctx, w.dependency, reason)
+	return a.failUnproven(ctx, w.dependency, reason)
 }
 
 // hasCleanSnapshot reports whether the statement has read from a snapshot that contains no other transaction's undo
@@ -277,7 +277,7 @@ func (a *Checker) timeLeft(d *dependency) time.Duration {
 func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seenAt time.Time) error {
 	limit := a.timeLeft(w.dependency)
 	if limit <= 0 || w.gaveUpOnHolder(ctx) {
-		return a.warnOrFail(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
+		return a.failUnproven(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	return &Undecided{Wait: func() error {
 		err := w.await(ctx, limit, limit, true /* idle */)
@@ -299,12 +299,12 @@ func (a *Checker) accept(d *dependency, warning error) {
 }
 
 // giveUp handles a wait that has ended without a decision. It fails the statement if the answer is known to be wrong,
-// because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to warnOrFail.
+// because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to failUnproven.
 func (a *Checker) giveUp(ctx context.Context, w *decisionWait, mode rerunMode) error {
 	if mode != rerunAfterEnd && w.holderRollsBack() && w.holderChangedExistence[w.holder().Holder] {
 		return a.wrongAnswerError(w, w.holder())
 	}
-	return a.warnOrFail(ctx, w.dependency, w.obstacle)
+	return a.failUnproven(ctx, w.dependency, w.obstacle)
 }
 
 // wrongAnswerError returns the error for a statement whose answer is known to be wrong. It wraps ErrWrong and conflict.
@@ -312,17 +312,11 @@ func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) e
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }
 
-// warnOrFail handles an answer that is unproven because of another transaction or a fault, so that a retry could
-// succeed. By default it reports a warning and lets the answer stand. If reason is nil, it does nothing.
-//
-// With the setting DecidedAnswers, the statement fails instead. The exception is
-// that the rows cannot be read again, which could happen on every retry.
-//
-// The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
-// increases the number of unproven answers.
-func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) error {
-	strict := a.conn.Source.DecidedAnswers || validatesAnswer(ctx, d.step) || errors.Is(reason, errCallerTimesOut)
-	if reason == nil || !strict || errors.Is(reason, errRowsUnreadable) {
+// failUnproven fails a statement whose answer is unproven because of another transaction or a fault, so that a retry
+// could succeed. If reason is nil, it does nothing. If the rows cannot be read again, which could happen on every
+// retry, the answer stands with a warning.
+func (a *Checker) failUnproven(ctx context.Context, d *dependency, reason error) error {
+	if reason == nil || errors.Is(reason, errRowsUnreadable) {
 		return a.warn(ctx, d, reason)
 	}
 	if !errors.Is(reason, rm.ErrLockConflict) {

@@ -7,9 +7,8 @@
 // asks the coordinator about the rows that the statement names by key, waits for the transaction that holds their
 // global locks (the holder), and has the statement run again if its answer is outdated.
 //
-// [Query] does the same for the results of plain queries under preset 2, the SDK's
-// recommended safety checks. See "Answers" and "Committed reads" in
-// datasource/at/DESIGN.md.
+// [Query] does the same for the results of plain queries under the safeguard CommittedReads. See "Answers" and
+// "Committed reads" in datasource/at/DESIGN.md.
 //
 // The rows of one table on which an answer depends are called a dependency. An
 // answer is proven if the coordinator reports that these rows have had only

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file records the reads of a query that Step.LockReads has run under preset 2, for the check of later writes.
+// This file records the reads of a query that Step.LockReads has run under CommittedReads, for the check of later writes.
 
 // SupersedeReads records a SELECT … FOR UPDATE that has locked its rows globally. The application will base its write on
 // this result, so earlier plain reads of the same columns must not make that write fail as stale.

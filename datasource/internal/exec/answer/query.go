@@ -28,7 +28,7 @@ import (
 const maxDirtyRuns = 3
 
 // Query runs a plain query so that it returns only committed values, without locking
-// its rows. This is the guarantee of preset 2, the SDK's recommended safety checks; see
+// its rows. This is the guarantee of the safeguard CommittedReads; see
 // "Committed reads" in datasource/at/DESIGN.md.
 //
 // Each attempt runs the query with hidden key columns, and asks the coordinator about the rows that it has read. If

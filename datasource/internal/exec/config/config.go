@@ -40,24 +40,12 @@ type Source struct {
 	StatementName, TxName string
 
 	// GlobalLocks makes work outside of global transactions respect global locks.
-	// LockReads protects queries from values that may still be rolled back.
-	// BareDeadlockErrors returns the driver's deadlock errors unwrapped.
-	GlobalLocks, LockReads, BareDeadlockErrors bool
-	// ChecksCallbacks makes saga steps and TCC functions respect global locks, even without GlobalLocks.
-	ChecksCallbacks bool
-	// PresetReads is true if LockReads was turned on by a preset (a numbered set of
-	// recommended safety checks) and not by the user. A query that cannot be protected
-	// must then still run, so that correct programs keep working.
-	PresetReads bool
-	// CommittedReads enables preset 2's safeguard: a branch must not overwrite a value that has changed since its
-	// global transaction read it. Together with PresetReads, it also replaces the locks of plain queries with a check
-	// at the coordinator.
+	GlobalLocks bool
+	// LockReads makes queries lock their rows, and refuses a query that cannot.
+	LockReads bool
+	// CommittedReads refuses a branch that overwrites a value that has changed since its global transaction read it.
+	// Without LockReads it also protects the queries; see ChoosesProtection.
 	CommittedReads bool
-	// DecidedAnswers concerns a statement whose result depends on a row that another
-	// global transaction holds. It makes the statement fail if waiting for that
-	// transaction has not confirmed the result. Otherwise the result stands, with a
-	// warning; see package answer.
-	DecidedAnswers bool
 	// OnlyAT is true if the adapter cannot run branches under XA.
 	OnlyAT bool
 	// EmptyLocks is an empty set of locks that carries the settings for formatting lock keys. Copy it to start a new
@@ -80,6 +68,13 @@ type Source struct {
 	// countsFound caches the result of CountsFound.
 	countsFound atomic.Pointer[bool]
 }
+
+// ProtectsReads reports whether queries are kept from returning values that may still be rolled back.
+func (s *Source) ProtectsReads() bool { return s.LockReads || s.CommittedReads }
+
+// ChoosesProtection reports whether AT chooses how to protect each query: with a check at the coordinator where that is
+// possible, and otherwise with locks. A query that allows neither still runs, with a warning.
+func (s *Source) ChoosesProtection() bool { return s.CommittedReads && !s.LockReads }
 
 // CountsFound reports whether an UPDATE on this data source counts all matched rows, and not only the changed ones. It
 // finds out by a trial on undo_log. If the trial is impossible, it relies on the DSN.

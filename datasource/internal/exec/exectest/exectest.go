@@ -39,8 +39,7 @@
 //	pipelined              let statements share a round trip
 //	batch                  send the statements as one pgx batch
 //	locks-only             respect global locks outside of a global transaction
-//	reads=MODE             lock (the setting LockReads), preset1 or preset2
-//	decided-answers        turn on the safeguard DecidedAnswers
+//	reads=MODE             lock (the setting LockReads), or unprotected (without the safeguard CommittedReads)
 //	found-rows             make MySQL count matched rows instead of changed rows
 //	counter=TABLE          declare the table's column n as a counter
 //	partitioned=TABLE, policies=TABLE   give a PostgreSQL table partitions, or row-level security
@@ -148,8 +147,8 @@ func (s *story) open(database, ddl string) {
 		Side: sidepool.New(sideConnection{story: s}, d, sidepool.Options{AsApplication: true}),
 		Log:  slog.New(slog.DiscardHandler), Warnings: slog.New(warnings{slog.DiscardHandler, s}),
 		LockWait: 4 * time.Second, QueueWait: 4 * time.Second, HoldWait: 300 * time.Millisecond, LockPoll: 100 * time.Millisecond,
-		Pipelining: s.has("pipelined") || s.has("batch"), GlobalLocks: s.has("locks-only"), DecidedAnswers: s.has("decided-answers"),
-		LockReads: reads != "", PresetReads: strings.HasPrefix(reads, "preset"), CommittedReads: reads == "preset2",
+		Pipelining: s.has("pipelined") || s.has("batch"), GlobalLocks: s.has("locks-only"),
+		LockReads: reads == "lock", CommittedReads: reads != "unprotected",
 		OnlyAT: true, // keeps the advice to use XA out of every refusal
 	}}
 	t.Cleanup(func() { require.NoError(t, s.source.Side.Close()) })

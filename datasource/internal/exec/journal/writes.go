@@ -17,7 +17,7 @@ import (
 )
 
 // writeLog keeps the complete rows of each change, whereas an undo entry keeps only
-// some columns. It is filled only under preset 2, the SDK's recommended safety checks,
+// some columns. It is filled only under the safeguard CommittedReads,
 // where the coordinator compares the writes with the transaction's earlier reads to
 // detect lost updates.
 //

@@ -9,7 +9,7 @@ import (
 // rows in the coordinator's lock queue, reads their before image, runs the statement
 // and checks its result. The strategy is the code that runs the statement and takes
 // its images. A segment is a group of statements from a batch that are sent
-// together. A preset is a numbered set of recommended safety checks. Under preset 2, a
+// together. Under the safeguard CommittedReads, a
 // query's result is checked with the coordinator, and under LockReads the query
 // locks its rows.
 
@@ -51,15 +51,15 @@ const (
 	UnforeseenRow
 	// MoreRows means that a query under LockReads has found rows that it had not locked.
 	MoreRows
-	// ReadAgain means that a query under preset 2 may have seen a value that was rolled back, or has just been granted
+	// ReadAgain means that a checked query may have seen a value that was rolled back, or has just been granted
 	// its rows.
 	ReadAgain
 	// ReadAfterRestart is like ReadAgain, but the query needs a new snapshot or must first wait outside of its
 	// transaction.
 	ReadAfterRestart
-	// NeedsLocks means that a query under preset 2 cannot be checked after all, and must lock its rows.
+	// NeedsLocks means that a query cannot be checked after all, and must lock its rows.
 	NeedsLocks
-	// Unprotectable means that a preset can neither lock nor check a query, which must run unprotected instead.
+	// Unprotectable means that AT can neither lock nor check a query, which must run unprotected instead.
 	Unprotectable
 
 	// reasonCount is the number of reasons. It must stay the last constant.
@@ -125,7 +125,7 @@ var rules = [reasonCount]rule{
 	Deadlock:  {limit: unlimited, when: ifTimeLeft, statement: Again, segment: Again, sentSegment: Again},
 	LateRow:   {limit: 8, statement: Again, sentSegment: Stepwise},
 
-	// These reasons apply to queries that a preset protects.
+	// These reasons apply to queries that CommittedReads protects.
 	ReadAgain:        {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Again},
 	ReadAfterRestart: {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Wait},
 	NeedsLocks:       {text: "the query must lock its rows", limit: 1, harmless: true, statement: Again},

@@ -18,7 +18,7 @@ import (
 // dropped.
 const heldPerGeneration = 20_000
 
-// maxReadBranches limits the branches that one global transaction registers for a preset's locking reads. The coordinator
+// maxReadBranches limits the branches that one global transaction registers for the locking reads of CommittedReads. The coordinator
 // limits the total number of branches, and most of them should remain available for writes.
 const maxReadBranches = 1000
 

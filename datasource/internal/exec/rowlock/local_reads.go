@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// If the coordinator does not track reads, preset 2 locks the rows that a query reads. A global lock does not stop a
+// If the coordinator does not track reads, AT locks the rows that a query reads. A global lock does not stop a
 // program without Qiao, and a shared lock does not stop debits. So the data source also remembers the values that its
 // queries have read, and refuses to overwrite a value that somebody else has changed since.
 

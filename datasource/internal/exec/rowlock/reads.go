@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file implements the Locker's part of preset 2, the SDK's recommended safety
-// checks, which prevent lost updates. The coordinator remembers hashes
+// This file implements the Locker's part of the safeguard CommittedReads,
+// which prevents lost updates. The coordinator remembers hashes
 // (fingerprints) of the values that a global transaction's queries have read. Before
 // a branch commits, CheckWrites sends its changes, and the coordinator refuses an
 // overwrite of a value that has changed since that read. A query may also reserve
@@ -113,7 +113,7 @@ func InvalidError(invalid ext.Invalid) error {
 }
 
 // CheckWrites returns an error if the branch overwrites a value that has changed since the global transaction read it.
-// It does nothing except under preset 2.
+// It does nothing without CommittedReads.
 //
 // Call it after Register. The rows are then locked both globally and in the database, so they cannot change after the
 // check.

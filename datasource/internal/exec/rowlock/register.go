@@ -42,10 +42,7 @@ func (l *Locker) isUnchangedHandlerBranch() bool {
 
 // branchData returns the application data for the branch's registration, with the flags that apply to it.
 func (l *Locker) branchData() string {
-	data := l.source.BranchData
-	if l.tx.Scope().Caller.Checked() { // The global transaction compares its branches with its receipts at commit.
-		data = ext.BranchChecked.AddTo(data)
-	}
+	data := ext.BranchChecked.AddTo(l.source.BranchData)
 	if l.isUnchangedHandlerBranch() {
 		data = ext.BranchUnchanged.AddTo(data)
 	}

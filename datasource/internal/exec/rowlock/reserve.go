@@ -51,7 +51,7 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 // StartBatch must be called before a batch. In an implicit transaction, it postpones the statements' reservations until
 // EndBatch.
 func (l *Locker) StartBatch() {
-	l.reservesAtBatchEnd = l.tx.Implicit() && !l.source.LockReads // locking reads register at once, and cannot be postponed
+	l.reservesAtBatchEnd = l.tx.Implicit() && !l.source.ProtectsReads() // locking reads register at once, and cannot be postponed
 }
 
 // EndBatch makes the reservation that StartBatch has postponed, if any. Call it after all statements of the batch have

@@ -118,13 +118,13 @@ func readFunction(ctx context.Context, s *session.Session, catalog meta.Queryer,
 		function.Reads = isUntested(s, err)
 		return function, err
 	}
-	if s.Source.LockReads {
+	if s.Source.ProtectsReads() {
 		function.Reads, err = meta.FunctionReads(ctx, catalog, s.Dialect.ID(), call)
 		if err != nil {
 			return function, err
 		}
 	}
-	if s.Source.PresetReads {
+	if s.Source.ChoosesProtection() {
 		function.Effects, err = meta.EffectsOf(ctx, catalog, s.Dialect.ID(), call)
 	}
 	return function, err

@@ -33,7 +33,7 @@ type readCheck struct {
 var querySeed = maphash.MakeSeed()
 
 // VerifyForRead checks a table's cached schema before a query whose result is
-// checked with the coordinator (preset 2). That check cannot protect a column or key
+// checked with the coordinator. That check cannot protect a column or key
 // that the cache lacks. VerifyForRead sends a probe, a few cheap queries whose
 // results change with the schema. It takes no lock, and returns retry.SchemaChanged
 // after a migration.

@@ -270,9 +270,9 @@ func (sel *Selection) Repeatable() bool {
 	return !callsFunctions && (sel.Targets[0].View == nil || sel.readsViewsUnlocked())
 }
 
-// readsViewsUnlocked reports whether Find takes the keys of a view's rows from the view alone, as it does under preset 2.
+// readsViewsUnlocked reports whether Find takes the keys of a view's rows from the view alone.
 func (sel *Selection) readsViewsUnlocked() bool {
-	return sel.Session.Source.CommittedReads && sel.Session.Source.PresetReads
+	return sel.Session.Source.ChoosesProtection()
 }
 
 // peek sets sel.Rows by a read that takes no locks.

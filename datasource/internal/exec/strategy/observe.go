@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file runs plain queries under preset 2, the SDK's recommended safety checks,
-// which promise that queries return only committed values. The queries take no
+// This file runs plain queries under the safeguard CommittedReads,
+// which promises that queries return only committed values. The queries take no
 // locks. Instead, Observe reports which rows and values a query has read, and
 // package answer checks them with the coordinator. The coordinator also remembers
 // those values, to detect lost updates.

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file decides how a preset locks the rows that a query reads from a table with counters. Several transactions may
+// This file decides how CommittedReads locks the rows that a query reads from a table with counters. Several transactions may
 // debit such a row at once, under a shared lock. An exclusive read lock would make them run one at a time, and two
 // transactions that each debit the row and then read it would deadlock.
 
@@ -36,15 +36,10 @@ func PendingDebits(t *schema.Table, column string) error {
 // ChooseSharing selects the tables whose rows the query locks in shared mode, as a debit does. That lock protects all
 // columns except the counters. So a query that uses a counter locks exclusively, unless its transaction already shares
 // rows of the table, and could deadlock.
-//
-// Under preset 1, it refuses a query of a table with counters, because that preset promises not to lock it.
 func (s *Step) ChooseSharing(ctx context.Context, selections []*Selection) error {
 	tables := s.counterTables(selections)
 	if len(tables) == 0 {
 		return nil
-	}
-	if !s.Session.Source.CommittedReads {
-		return sqlparse.Refuse("table "+tables[0].Name+" has counters, and only preset 2 protects the queries of such a table", "use FOR UPDATE")
 	}
 	if s.Statement.Reads.CountsAllRows() {
 		return sqlparse.Refuse("a count of all rows of table "+tables[0].Name+", whose locks would stop every debit", "narrow its WHERE")
@@ -81,7 +76,7 @@ func (s *Step) ReadsShared(t *schema.Table) bool { return slices.Contains(s.shar
 // counterTables returns the tables with shared counters that the selections read. It returns none if the application
 // itself has asked for locks.
 func (s *Step) counterTables(selections []*Selection) (tables []*schema.Table) {
-	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
+	if !s.Session.Source.ChoosesProtection() || s.Statement.Reads.Lock != "" {
 		return nil
 	}
 	for _, sel := range selections {

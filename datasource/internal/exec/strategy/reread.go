@@ -19,12 +19,12 @@ import (
 
 // Step.LockReads runs a query and takes global locks on the rows that it reads, so
 // that it returns no value that is later rolled back. The user can ask for that, or
-// it can come from a preset, the SDK's recommended safety checks. This file has the
-// variants for presets. A Selection is one SELECT of the query, and its Rows are the
+// CommittedReads can fall back to it. This file has the variants for that
+// fallback. A Selection is one SELECT of the query, and its Rows are the
 // keys that it has found.
 
 // ReadMode selects which database locks a query takes while LockReads acquires its
-// global locks. A preset uses as few database locks as possible. The program does
+// global locks. The fallback uses as few database locks as possible. The program does
 // not expect them, and might block on them from another of its own connections.
 type ReadMode uint8
 

@@ -34,7 +34,7 @@ func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 // adds the server's count of writes to Written, by which AT detects triggers that it
 // cannot see.
 func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
-	if s.LocksReads && s.Session.Source.PresetReads && !plan.Writes(s.Statement) {
+	if s.LocksReads && s.Session.Source.ChoosesProtection() && !plan.Writes(s.Statement) {
 		// Limit the rows that a protected query buffers. For a larger result, the
 		// query falls back to running unprotected and streamed.
 		cmd.MaxRows = maxReadRows

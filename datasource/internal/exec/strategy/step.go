@@ -35,10 +35,10 @@ type Call struct {
 	Args []any
 	// Fetch selects how rows are fetched if the statement needs no protection.
 	Fetch session.Fetch
-	// LocksReads is true if the statement reads tables, and the LockReads setting or a preset protects these reads.
+	// LocksReads is true if the statement reads tables, and LockReads or CommittedReads protects these reads.
 	LocksReads bool
 	// MayRunTwice is true if the program could not notice a second run of the statement's queries. This field and the
-	// following ones are set only under a preset, a numbered set of safe defaults.
+	// following ones are set only if the data source chooses the protection; see config.Source.ChoosesProtection.
 	MayRunTwice bool
 	// TracksReads is true if the coordinator remembers the values that queries have read. ChecksReads is true if this
 	// query relies on that instead of taking locks.

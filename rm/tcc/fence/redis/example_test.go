@@ -29,7 +29,7 @@ var reserveStock = fenceredis.Action[Reservation]{
 
 func ExampleRegister() {
 	ctx := context.Background()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "stock", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "stock"})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -36,7 +36,6 @@ type Config struct {
 	Driver, DSN string
 	PaymentURL  string
 	Coordinator string // comma-separated addresses; empty for plain SQL
-	Preset      int    // the set of safety checks, as in client.Config
 	Mode        datasource.Mode
 	Counters    string
 	Repeatable  bool // orders have repeatable reads, and three retries
@@ -84,7 +83,7 @@ func (cfg Config) connect(ctx context.Context) (*sql.DB, *tm.Manager, error) {
 		pool, err := sql.Open(cfg.Driver, cfg.DSN)
 		return pool, nil, err
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: strings.Split(cfg.Coordinator, ","), ApplicationID: "readshop", Preset: cfg.Preset})
+	c, err := client.Open(ctx, client.Config{Addresses: strings.Split(cfg.Coordinator, ","), ApplicationID: "readshop"})
 	if err != nil {
 		return nil, nil, err
 	}

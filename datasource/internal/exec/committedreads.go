@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
@@ -18,23 +17,18 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file protects queries under a preset, which is a numbered set of the SDK's safe defaults. Preset 1 takes global
-// locks on the rows that a query reads. Preset 2 takes no locks, and checks with the coordinator that the values read
-// are committed.
+// This file protects queries under the safeguard CommittedReads. A plain query takes no locks, and AT checks with the
+// coordinator that the values read are committed. Other queries take global locks on their rows. If a query cannot be
+// protected, it runs unprotected, and AT logs a warning. The code calls the reason for that an "obstacle".
 //
-// A preset must not break a correct program. So if a query cannot be protected, it runs as it would without a preset,
-// and AT logs a warning. The code calls the reason for that an "obstacle".
+// The executor's retry loop calls tryCommittedRead for each attempt at such a statement. An attempt asks for the next
+// one by returning a retry.Reason as its error. A query moves from being checked, to locking its rows, to running
+// unprotected, as each way meets an obstacle. Both ways add hidden columns to the query, which identify the rows that
+// it has read. A transaction is "restartable" while the application has seen no result from it, so that AT can roll it
+// back and begin it again unnoticed.
 //
-// The executor's retry loop calls tryPreset for each attempt at such a statement. An
-// attempt asks for the next one by returning a retry.Reason as its error. Under
-// preset 2, a query moves from being checked, to locking its rows, to running
-// unprotected, as each way meets an obstacle. Both ways add hidden columns to the
-// query, which identify the rows that it has read. A transaction is "restartable"
-// while the application has seen no result from it, so that AT can roll it back and
-// begin it again unnoticed.
-//
-// If the coordinator does not track reads, a query under preset 2 begins by locking its rows. After an obstacle it
-// continues as above, with a check that relies on global locks alone; see answer.Query.Untracked.
+// If the coordinator does not track reads, a query begins by locking its rows. After an obstacle it continues as above,
+// with a check that relies on global locks alone; see answer.Query.Untracked.
 
 // Obstacles that make a query run unprotected. Their texts appear in the warning.
 var (
@@ -43,10 +37,10 @@ var (
 	errSkipsRows      = errors.New("a subquery has SKIP LOCKED, so other transactions are meant to take the rest of its rows")
 )
 
-// presetCanProtect reports whether a preset can protect a query for which mustLockReads has returned true. obstacle is the error from
-// mustLockReads. If the query's text or arguments rule out the protection, presetCanProtect logs a warning and returns false. It
+// canProtect reports whether AT can protect a query for which mustLockReads has returned true. obstacle is the error from
+// mustLockReads. If the query's text or arguments rule out the protection, canProtect logs a warning and returns false. It
 // returns unrelated errors to the caller.
-func (c *Conn) presetCanProtect(ctx context.Context, scope Scope, r Request, obstacle error) (bool, error) {
+func (c *Conn) canProtect(ctx context.Context, scope Scope, r Request, obstacle error) (bool, error) {
 	if obstacle != nil {
 		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax)
 		if !preventsLocks {
@@ -66,14 +60,13 @@ func (c *Conn) presetCanProtect(ctx context.Context, scope Scope, r Request, obs
 	return obstacle == nil, c.admitUnprotected(ctx, scope, r, cmp.Or(obstacle, r.Parsed.Reads.Omitted))
 }
 
-// choosePresetRead decides whether the queries of a statement are checked (preset 2)
-// or locked (preset 1), and whether they may run twice. It stores the decision in
-// call.
+// chooseProtection decides whether the queries of a statement are checked or locked, and whether they may run twice.
+// It stores the decision in call.
 //
 // A query may run twice if it takes no locks, has no side effects and is not random.
 // It is checked if the coordinator supports that, and if it is a plain SELECT
 // without locks or side effects.
-func (c *Conn) choosePresetRead(ctx context.Context, scope Scope, call *strategy.Call) (err error) {
+func (c *Conn) chooseProtection(ctx context.Context, scope Scope, call *strategy.Call) (err error) {
 	st := call.Request.Parsed
 	effects := c.effectsOf(ctx, st.Calls)
 	harmless := st.Reads.Lock == "" && !st.ChangesSession && !effects.SideEffects
@@ -87,18 +80,10 @@ func (c *Conn) choosePresetRead(ctx context.Context, scope Scope, call *strategy
 	return err
 }
 
-// preset1SideEffectNames matches the only functions whose side effects preset 1 considers. The list cannot grow, because that
-// preset's behaviour is frozen: a query that must run exactly once takes database locks, which its program may not
-// expect.
-var preset1SideEffectNames = regexp.MustCompile(`(?i)lock|rand|sleep|notify|^(next|set)val$|^lo_`)
-
 // effectsOf returns the combined effects of the called functions. A function that cannot be looked up is assumed to
 // have side effects.
 func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Effects) {
 	for _, call := range calls {
-		if !c.source.CommittedReads && !preset1SideEffectNames.MatchString(call.Name) {
-			continue
-		}
 		f, err := c.source.schemas.Function(ctx, &c.session, call) // checkCalls reports the error
 		e.SideEffects = e.SideEffects || f.SideEffects || err != nil
 		e.Random = e.Random || f.Random
@@ -106,13 +91,9 @@ func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Eff
 	return e
 }
 
-// tracksReads reports whether preset 2 applies and the coordinator supports it. If only the coordinator's support is
-// missing, it logs a warning once.
+// tracksReads reports whether the coordinator remembers reads. If it does not, tracksReads logs a warning once.
 func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
 	s := c.source
-	if !s.CommittedReads {
-		return false, nil
-	}
 	if s.Optional.ReadTracker != nil {
 		tracks, err := s.Optional.ReadTracker.TracksReads(ctx)
 		if err != nil {
@@ -126,10 +107,10 @@ func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// presetRead holds the state that is carried from one attempt to the next, for a statement whose queries a preset
-// protects.
-type presetRead struct {
-	// query checks the result under preset 2. It is nil if the queries lock their rows instead.
+// committedRead holds the state that is carried from one attempt to the next, for a statement whose queries
+// CommittedReads protects.
+type committedRead struct {
+	// query checks the result. It is nil if the queries lock their rows instead.
 	query *answer.Query
 	// unproven is true if the check could not prove that the result is committed. The query must not fall back to an
 	// unprotected run then, because that could return a value that was rolled back.
@@ -149,9 +130,9 @@ type presetRead struct {
 	staleAttempt *attempt.Attempt
 }
 
-func (t *Tx) newPresetRead(call strategy.Call) *presetRead {
+func (t *Tx) newCommittedRead(call strategy.Call) *committedRead {
 	st := call.Request.Parsed
-	p := &presetRead{wantsValues: t.conn.source.CommittedReads && !plan.Writes(st) && st.Reads.Lock == ""}
+	p := &committedRead{wantsValues: !plan.Writes(st) && st.Reads.Lock == ""}
 	if call.ChecksReads {
 		p.query = t.newQuery(call)
 	}
@@ -164,18 +145,18 @@ func (t *Tx) newQuery(call strategy.Call) *answer.Query {
 }
 
 // hasCheckLeft reports whether the statement can still be tried as an answer.Query.
-func (p *presetRead) hasCheckLeft(call strategy.Call) bool {
+func (p *committedRead) hasCheckLeft(call strategy.Call) bool {
 	return call.Plain && p.query == nil && p.wantsValues
 }
 
-func (p *presetRead) close() {
+func (p *committedRead) close() {
 	if p.query != nil {
 		p.query.Close()
 	}
 }
 
-// tryPreset makes one attempt at a statement whose queries a preset protects.
-func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) error {
+// tryCommittedRead makes one attempt at a statement whose queries CommittedReads protects.
+func (s *statement) tryCommittedRead(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *committedRead) error {
 	t := s.tx
 	if p.obstacle != nil {
 		return s.runUnprotected(ctx, a, call, p)
@@ -203,7 +184,7 @@ func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call stra
 //
 // A failed check is first repeated with a freshly loaded schema. Next the query tries locks, which need fewer hidden
 // columns. Only then does the statement run unprotected. A refusal leads to the unprotected run at once.
-func (s *statement) afterObstacle(a *attempt.Attempt, call strategy.Call, p *presetRead, obstacle error) error {
+func (s *statement) afterObstacle(a *attempt.Attempt, call strategy.Call, p *committedRead, obstacle error) error {
 	// A refusal must not count as a sign of a stale schema here.
 	a.RefusedByCache = false
 	if a.Failure(retry.Statement, obstacle).StaleTables > 0 {
@@ -237,7 +218,7 @@ func (s *statement) afterObstacle(a *attempt.Attempt, call strategy.Call, p *pre
 }
 
 // runUnprotected runs the statement without protecting its reads, and logs a warning if it succeeds.
-func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) error {
+func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *committedRead) error {
 	if s.tx.state.Scope().Repeatable() && !errors.Is(p.obstacle, rm.ErrNotActive) {
 		return cannotValidate(call.Request, p.obstacle)
 	}
@@ -257,9 +238,9 @@ func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call
 	return nil
 }
 
-// checkIfPossible runs a plain query under preset 2: without locks, and with a check that its result is committed. It
+// checkIfPossible runs a plain query without locks, and with a check that its result is committed. It
 // returns an obstacle if the query cannot be checked.
-func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) (obstacle, err error) {
+func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *committedRead) (obstacle, err error) {
 	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) { return p.query.Run(ctx, s.step) })
 	p.unproven = errors.Is(err, retry.NeedsLocks)
 	if obstacle != nil || err != nil {
@@ -275,7 +256,7 @@ func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, cal
 
 // lockIfPossible runs the statement's queries with global locks on their rows; see Step.LockReads. It returns an
 // obstacle if the rows cannot be locked.
-func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) (obstacle, err error) {
+func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *committedRead) (obstacle, err error) {
 	t := s.tx
 	s.step.ReadMode = t.readMode(ctx, call)
 	switch {
@@ -312,7 +293,7 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	if err := t.conn.admitUnprotected(ctx, t.state.Scope(), call.Request, s.step.ReadGap); err != nil {
 		return nil, err
 	}
-	if t.conn.source.CommittedReads && s.step.Statement.Reads.Lock != "" {
+	if s.step.Statement.Reads.Lock != "" {
 		return nil, t.answers.SupersedeReads(ctx, s.step, call)
 	}
 	return nil, nil
@@ -320,11 +301,8 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 
 // needsNewSnapshot reports whether a locked query on PostgreSQL should restart its transaction. The previous holder of
 // its rows may have inserted more rows after the snapshot began, and the result would show only half of that transaction.
-//
-// Preset 1 does not restart, because it cannot tell whether a stored function has side effects.
 func (s *statement) needsNewSnapshot(call strategy.Call) bool {
-	hasNoSideEffects := call.MayRunTwice && s.tx.conn.source.CommittedReads
-	canRenew := hasNoSideEffects && s.tx.state.Restartable() && s.tx.conn.session.KnowsOfSnapshot()
+	canRenew := call.MayRunTwice && s.tx.state.Restartable() && s.tx.conn.session.KnowsOfSnapshot()
 	return canRenew && s.step.RanBeforeLocks && strategy.MayGainRows(s.step.Selections)
 }
 
@@ -389,7 +367,7 @@ func (t *Tx) finishAfter(ctx context.Context, tail Tail, checkpoint *attempt.Che
 	})
 }
 
-// readMode chooses how a query locks its rows under a preset. It avoids database
+// readMode chooses how a query locks its rows. It avoids database
 // locks where the query can safely run twice and sees current rows each time. With
 // Reread, the query takes no database locks, and is repeated until it finds only
 // rows whose global locks it held beforehand. With LockRows, it gets a locking

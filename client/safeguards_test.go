@@ -32,7 +32,7 @@ func TestTheSafeguardsOfPreset1(t *testing.T) {
 
 func TestPreset2KeepsTheOtherSafeguardsOfPreset1(t *testing.T) {
 	one := open(t, client.Config{Preset: 1}, startTC(t)).RM().(preset.Provider).Safeguards()
-	two := open(t, client.Config{Preset: 2}, startTC(t)).RM().(preset.Provider).Safeguards()
+	two := open(t, client.Config{}, startTC(t)).RM().(preset.Provider).Safeguards()
 	assert.Equal(t, one&^client.LockedReads|client.CommittedReads|client.FailFast|client.OneCoordinator|client.KeptUndoRecords|client.SettledSagas|client.HandledErrors|client.TimelyConflicts|preset.TestedReceipts, two)
 }
 
