@@ -26,11 +26,6 @@ import (
 // openHatStock returns a client, and a database whose table stock has one row.
 func openHatStock(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
 	t.Helper()
-	return hatsUnderPreset(t, 0, cfg)
-}
-
-func hatsUnderPreset(t *testing.T, preset int, cfg datasource.Config) (c *client.Client, db *sql.DB) {
-	t.Helper()
 	ctx := t.Context()
 	dsn := testenv.SQLite(t)
 	plain, err := sql.Open("sqlite", dsn)
@@ -39,7 +34,7 @@ func hatsUnderPreset(t *testing.T, preset int, cfg datasource.Config) (c *client
 	_, err = plain.Exec("CREATE TABLE stock (item TEXT PRIMARY KEY, n INT); INSERT INTO stock VALUES ('hat', 5)")
 	require.NoError(t, err)
 	require.NoError(t, plain.Close())
-	c, err = client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop", Preset: preset})
+	c, err = client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
 	cfg.Driver, cfg.DSN = "sqlite", dsn

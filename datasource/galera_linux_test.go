@@ -19,25 +19,15 @@ func TestXAIsRefusedWhereGaleraRefusesIt(t *testing.T) {
 	prepared(t, "mysql", dsn)
 	ctx := xid.NewContext(t.Context(), "127.0.0.1:8091:1")
 
-	preset2 := connect(t, client.Config{}).RM()
-	_, err := datasource.Open(t.Context(), preset2, datasource.Config{Driver: "mysql", DSN: dsn, Mode: datasource.XA})
-	require.ErrorIs(t, err, datasource.ErrNotSupported)
-	require.ErrorContains(t, err, "use the mode AT")
+	for _, without := range []client.Safeguard{0, client.CommittedReads} {
+		c := connect(t, client.Config{Without: without}).RM()
+		_, err := datasource.Open(t.Context(), c, datasource.Config{Driver: "mysql", DSN: dsn, Mode: datasource.XA})
+		require.ErrorIs(t, err, datasource.ErrNotSupported)
+		require.ErrorContains(t, err, "use the mode AT")
 
-	_, err = datasource.Open(t.Context(), preset2, datasource.Config{Driver: "mysql", DSN: dsn + "?wsrep_on=0", Mode: datasource.XA})
-	require.ErrorIs(t, err, datasource.ErrNotSupported, "the node refuses XA even in a session that it does not replicate")
-
-	var warnings syncbuf.Buffer
-	local, err := datasource.Open(t.Context(), connect(t, client.Config{Preset: 1}).RM(), datasource.Config{
-		Driver: "mysql", DSN: dsn, Mode: datasource.XA, Log: slog.New(slog.NewTextHandler(&warnings, nil)),
-	})
-	require.NoError(t, err, "0.5.0 opened it, and work outside of global transactions succeeded")
-	defer local.Close()
-	require.Contains(t, warnings.String(), "use the mode AT")
-	_, err = local.Exec("CREATE TABLE visit (id INT PRIMARY KEY)")
-	require.NoError(t, err)
-	_, err = local.ExecContext(ctx, "INSERT INTO visit VALUES (1)")
-	require.ErrorIs(t, err, datasource.ErrNotSupported)
+		_, err = datasource.Open(t.Context(), c, datasource.Config{Driver: "mysql", DSN: dsn + "?wsrep_on=0", Mode: datasource.XA})
+		require.ErrorIs(t, err, datasource.ErrNotSupported, "the node refuses XA even in a session that it does not replicate")
+	}
 
 	var log syncbuf.Buffer
 	hybrid, err := datasource.Open(t.Context(), new(coordinator), datasource.Config{

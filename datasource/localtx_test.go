@@ -3,7 +3,6 @@ package datasource_test
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"testing"
 	"time"
 
@@ -76,16 +75,13 @@ func TestRowsThatAreNotLockedAreNotReserved(t *testing.T) {
 	})
 }
 
-func TestBareDeadlockErrors(t *testing.T) {
+func TestADeadlockInTheDatabaseIsALockConflict(t *testing.T) {
 	dsn := testenv.MariaDB(t)
 	admin := withStock(t, "mysql", dsn, "CREATE TRIGGER victim BEFORE UPDATE ON stock FOR EACH ROW SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213")
-	for _, bare := range []bool{false, true} {
-		s := admin.service(datasource.Config{DSN: dsn, BareDeadlockErrors: bare, TrustedTriggers: "victim", LockWait: time.Millisecond})
-		ctx, end := s.begin()
-		err := s.autocommit(takeHot)(ctx)
-		_, isBare := err.(*mysql.MySQLError)
-		assert.Equal(t, bare, isBare, err)
-		assert.Equal(t, !bare, errors.Is(err, tm.ErrLockConflict), err)
-		end(false)
-	}
+	s := admin.service(datasource.Config{DSN: dsn, TrustedTriggers: "victim", LockWait: time.Millisecond})
+	ctx, end := s.begin()
+	err := s.autocommit(takeHot)(ctx)
+	assert.ErrorIs(t, err, tm.ErrLockConflict)
+	assert.ErrorAs(t, err, new(*mysql.MySQLError))
+	end(false)
 }

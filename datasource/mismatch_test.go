@@ -16,7 +16,7 @@ import (
 )
 
 func TestAMismatchAfterADeclinedCallNamesAcceptErrors(t *testing.T) {
-	c, db := hatsUnderPreset(t, 2, datasource.Config{})
+	c, db := openHatStock(t, datasource.Config{})
 	callee := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := db.ExecContext(r.Context(), "UPDATE stock SET n = n - 1")
 		assert.NoError(t, err)

@@ -87,7 +87,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 		}
 	}
 
-	t.Run("preset 2 refuses a query that goes to the replica", func(t *testing.T) { testPreset2BehindPgpool(t, primary, replica) })
+	t.Run("a query that goes to the replica is refused", func(t *testing.T) { testQueriesBehindPgpool(t, primary, replica) })
 
 	t.Run("a proxy that takes every function for harmless", func(t *testing.T) {
 		run("INSERT INTO item VALUES (2, 20)", "INSERT INTO part VALUES (1, 2)") // the replica does not have this row of part
@@ -102,8 +102,8 @@ func refusedOnAReplica(s *shop) {
 	end(false)
 }
 
-func testPreset2BehindPgpool(t *testing.T, primary, replica string) {
-	s := openWithPreset(t, 2, datasource.Config{Driver: "pgx", DSN: testenv.PgpoolII(t, primary, replica)})
+func testQueriesBehindPgpool(t *testing.T, primary, replica string) {
+	s := connectShop(t, datasource.Config{Driver: "pgx", DSN: testenv.PgpoolII(t, primary, replica)})
 	require.ErrorIs(t, s.inGlobal(s.autocommit("SELECT n FROM item WHERE id = 1")), datasource.ErrReplicaRead)
 	require.NoError(t, s.inGlobal(s.autocommit("SELECT n FROM item WHERE id = 1 FOR UPDATE")))
 }

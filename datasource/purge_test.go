@@ -10,19 +10,10 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/rm"
 )
-
-// withPreset2 is a fake coordinator whose client has preset 2.
-type withPreset2 struct{ *coordinator }
-
-func (withPreset2) Safeguards() preset.Safeguard {
-	all, _ := preset.Numbered(2)
-	return all
-}
 
 func TestOldUndoRecordsAreNotDeletedSilently(t *testing.T) {
 	const day = 24 * time.Hour
@@ -34,17 +25,18 @@ func TestOldUndoRecordsAreNotDeletedSilently(t *testing.T) {
 			purge := func(without client.Safeguard) (warnings string, left int) {
 				var log syncbuf.Buffer
 				c := new(coordinator)
-				cfg.Without, cfg.Log = without|client.StrictWrites, slog.New(slog.NewTextHandler(&log, nil))
-				db, err := datasource.Open(t.Context(), withPreset2{c}, cfg)
+				cfg.Without, cfg.Log = without, slog.New(slog.NewTextHandler(&log, nil))
+				db, err := datasource.Open(t.Context(), c, cfg)
 				require.NoError(t, err)
 				defer db.Close()
-				_, err = db.Exec("DELETE FROM undo_log")
+				local := datasource.AllowLocal(t.Context())
+				_, err = db.ExecContext(local, "DELETE FROM undo_log")
 				require.NoError(t, err)
 				for _, r := range []struct {
 					xid          string
 					days, status int
 				}{{"new", 0, 0}, {"recent", 3, 0}, {"old", 9, 0}, {"ancient", 99, 0}, {"marker", 9, 1}} {
-					_, err := db.Exec(fmt.Sprintf("INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+
+					_, err := db.ExecContext(local, fmt.Sprintf("INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+
 						"VALUES (1, '%s', '', '', %d, '%s', '%[3]s')", r.xid, r.status, time.Now().Add(-time.Duration(r.days)*day).UTC().Format(time.DateTime)))
 					require.NoError(t, err)
 				}

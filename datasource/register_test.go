@@ -68,13 +68,3 @@ func TestOpenKeepsTheBareDriver(t *testing.T) {
 	defer db.Close()
 	require.IsType(t, &sqlite.Driver{}, db.Driver())
 }
-
-func TestBareDriver(t *testing.T) {
-	c, name, dsn := registered(t)
-	datasource.Register(c, name+"-bare", &sqlite.Driver{}, datasource.Config{Dialect: datasource.SQLite, BareDriver: true})
-	db, err := sql.Open(name+"-bare", dsn)
-	require.NoError(t, err)
-	defer db.Close()
-	require.IsType(t, &sqlite.Driver{}, db.Driver())
-	changeAndRollBack(t, db, &c.coordinator)
-}

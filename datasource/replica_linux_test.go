@@ -41,8 +41,8 @@ func createPrices(t *testing.T, driver, dsn string) *shop {
 	return admin
 }
 
-func openWithPreset(t *testing.T, preset int, cfg datasource.Config) *shop {
-	c := connect(t, client.Config{Preset: preset})
+func connectShop(t *testing.T, cfg datasource.Config) *shop {
+	c := connect(t, client.Config{})
 	db := byOpen(t, c, cfg)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	return &shop{T: t, tm: c.TM(), driver: cfg.Driver, db: db}
@@ -56,10 +56,10 @@ func (s *shop) readPrice(ctx context.Context) error {
 	return s.db.QueryRowContext(ctx, readPrice).Scan(new(int))
 }
 
-// testQueriesOnReplica checks the behaviour of each preset on a server that is already a replica.
+// testQueriesOnReplica checks queries with and without CommittedReads on a server that is already a replica.
 func testQueriesOnReplica(t *testing.T, driver, dsn string) {
-	t.Run("preset 2 refuses", func(t *testing.T) {
-		s := openWithPreset(t, 2, datasource.Config{Driver: driver, DSN: dsn})
+	t.Run("refused by default", func(t *testing.T) {
+		s := connectShop(t, datasource.Config{Driver: driver, DSN: dsn})
 		stmt, err := s.db.Prepare(readPrice)
 		require.NoError(t, err)
 		defer stmt.Close()
@@ -80,20 +80,21 @@ func testQueriesOnReplica(t *testing.T, driver, dsn string) {
 		require.ErrorIs(t, s.inGlobal(s.autocommit(readPrice+"; "+readPrice)), datasource.ErrReplicaRead)
 		require.NoError(t, s.inGlobal(s.autocommit("SELECT 1")))
 	})
+	t.Run("refused under LockReads", func(t *testing.T) {
+		s := connectShop(t, datasource.Config{Driver: driver, DSN: dsn, Isolation: datasource.LockReads})
+		require.ErrorIs(t, s.inGlobal(s.readPrice), datasource.ErrReplicaRead)
+	})
 	for name, c := range map[string]struct {
-		preset, warnings int
-		without          client.Safeguard
-		isolation        datasource.Isolation
+		isolation datasource.Isolation
+		warnings  int
 	}{
-		"no preset":              {},
-		"preset 1":               {preset: 1, warnings: 1},
-		"LockReads":              {isolation: datasource.LockReads, warnings: 1},
-		"without CommittedReads": {preset: 2, without: client.CommittedReads},
+		"without CommittedReads":           {},
+		"LockReads without CommittedReads": {isolation: datasource.LockReads, warnings: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log syncbuf.Buffer
-			s := openWithPreset(t, c.preset, datasource.Config{
-				Driver: driver, DSN: dsn, Without: c.without, Isolation: c.isolation, Log: slog.New(slog.NewTextHandler(&log, nil)),
+			s := connectShop(t, datasource.Config{
+				Driver: driver, DSN: dsn, Without: client.CommittedReads, Isolation: c.isolation, Log: slog.New(slog.NewTextHandler(&log, nil)),
 			})
 			s.db.SetMaxIdleConns(0) // a new connection must not warn again
 			if c.isolation == datasource.LockReads && driver == "pgx" {
@@ -150,7 +151,7 @@ func TestQueriesOnADemotedMySQLPrimary(t *testing.T) {
 		t.Run(server.Name, func(t *testing.T) {
 			dsn := server.Database(t)
 			admin := createPrices(t, "mysql", dsn)
-			s := openWithPreset(t, 2, datasource.Config{Driver: "mysql", DSN: dsn, MaxConns: 1})
+			s := connectShop(t, datasource.Config{Driver: "mysql", DSN: dsn, MaxConns: 1})
 			require.NoError(t, s.inGlobal(s.readPrice))
 			oldConnection := s.session()
 
@@ -206,18 +207,22 @@ func TestTheReplicaCheckIsCachedAndFailsClosed(t *testing.T) {
 	require.NoError(t, err)
 	failure := errors.New("the check failed")
 	for name, c := range map[string]struct {
-		preset         int
+		onlyWarns      bool // under LockReads without CommittedReads
 		checkErr, want error
 	}{
-		"success":                {preset: 2},
-		"failure under preset 1": {preset: 1, checkErr: failure},
-		"disconnect, preset 1":   {preset: 1, checkErr: mysql.ErrInvalidConn, want: mysql.ErrInvalidConn},
-		"failure under preset 2": {preset: 2, checkErr: failure, want: failure},
+		"success":                               {},
+		"failure":                               {checkErr: failure, want: failure},
+		"failure of a check that only warns":    {onlyWarns: true, checkErr: failure},
+		"disconnect in a check that only warns": {onlyWarns: true, checkErr: mysql.ErrInvalidConn, want: mysql.ErrInvalidConn},
 	} {
 		t.Run(name, func(t *testing.T) {
 			spy := &checkSpy{Connector: inner, err: c.checkErr}
-			app := connect(t, client.Config{Preset: c.preset})
-			connector, err := datasource.Wrap(t.Context(), app.RM(), spy, datasource.Config{Driver: "mysql", DSN: dsn})
+			app := connect(t, client.Config{})
+			cfg := datasource.Config{Driver: "mysql", DSN: dsn}
+			if c.onlyWarns {
+				cfg.Isolation, cfg.Without = datasource.LockReads, client.CommittedReads
+			}
+			connector, err := datasource.Wrap(t.Context(), app.RM(), spy, cfg)
 			require.NoError(t, err)
 			s := &shop{T: t, tm: app.TM(), db: sql.OpenDB(connector)}
 			defer s.db.Close()

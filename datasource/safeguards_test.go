@@ -25,10 +25,10 @@ type unwrapper struct{ rm.Coordinator }
 
 func (w unwrapper) Unwrap() rm.Coordinator { return w.Coordinator }
 
-func TestThePresetMakesDataSourcesStrict(t *testing.T) {
+func TestDataSourcesAreStrict(t *testing.T) {
 	quiet := slog.New(slog.DiscardHandler)
-	safe := connect(t, client.Config{Preset: 1}).RM()
-	lax := connect(t, client.Config{Preset: 1, Without: client.StrictWrites}).RM()
+	safe := connect(t, client.Config{}).RM()
+	lax := connect(t, client.Config{Without: client.StrictWrites}).RM()
 	for name, c := range map[string]struct {
 		rm   rm.Coordinator
 		cfg  datasource.Config
@@ -37,7 +37,7 @@ func TestThePresetMakesDataSourcesStrict(t *testing.T) {
 		"by default":                  {rm: safe, want: datasource.ErrLocalWrite},
 		"behind Unwrap":               {rm: unwrapper{safe}, want: datasource.ErrLocalWrite},
 		"behind a wrapper that hides": {rm: struct{ rm.Coordinator }{safe}, want: datasource.ErrLocalWrite},
-		"without another safeguard":   {rm: safe, cfg: datasource.Config{Without: client.LockedReads}, want: datasource.ErrLocalWrite},
+		"without another safeguard":   {rm: safe, cfg: datasource.Config{Without: client.CommittedReads}, want: datasource.ErrLocalWrite},
 		"turned off here":             {rm: safe, cfg: datasource.Config{Without: client.StrictWrites}},
 		"turned off in the client":    {rm: unwrapper{lax}},
 		"overridden":                  {rm: safe, cfg: datasource.Config{Strict: datasource.StrictLog}},
@@ -45,7 +45,7 @@ func TestThePresetMakesDataSourcesStrict(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c.cfg.Dialect = datasource.SQLite
 			c.cfg.Log = quiet
-			name := "preset-" + rand.Text()
+			name := "strict-" + rand.Text()
 			dsn := testenv.SQLite(t)
 			prepared(t, "sqlite", dsn)
 			datasource.Register(c.rm, name, &sqlite.Driver{}, c.cfg)

@@ -34,19 +34,10 @@ func connect(t *testing.T, cfg client.Config) *client.Client {
 	return c
 }
 
-// openCounter opens the test database with cfg. If cfg does not set Strict, the client gets preset 1, which turns
-// strict mode on.
+// openCounter opens the test database with cfg, and creates the table counter with one row.
 func openCounter(t *testing.T, cfg datasource.Config) (*shop, *client.Client) {
-	var settings client.Config
-	if cfg.Strict == datasource.StrictOff {
-		settings.Preset = 1
-	}
-	return openCounterWith(t, settings, cfg)
-}
-
-func openCounterWith(t *testing.T, settings client.Config, cfg datasource.Config) (*shop, *client.Client) {
 	prepared(t, cfg.Driver, cfg.DSN)
-	c := connect(t, settings)
+	c := connect(t, client.Config{})
 	db, err := datasource.Open(t.Context(), c.RM(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
@@ -216,7 +207,7 @@ func TestStrictAcceptsTheInboxButChecksItsWork(t *testing.T) {
 
 func TestStrictAcceptsLocalTables(t *testing.T) {
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "sessions, Users"}
-	s, c := openCounterWith(t, client.Config{}, cfg)
+	s, c := openCounter(t, cfg)
 	const signUp = "INSERT INTO users (name) VALUES ('ann')"
 	s.exec(t.Context(), "CREATE TABLE users (id INTEGER PRIMARY KEY, name TEXT)")
 	s.exec(t.Context(), signUp)

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -65,19 +64,18 @@ func TestABranchThatHasChangedNothingIsNoOrphan(t *testing.T) {
 		dsn     func(testing.TB) string
 		options string
 		cfg     datasource.Config
-		preset  int
 	}{
-		"AT SQLite":               {dsn: testenv.SQLite, cfg: datasource.Config{Driver: "sqlite"}, preset: 1},
+		"AT SQLite":               {dsn: testenv.SQLite, cfg: datasource.Config{Driver: "sqlite"}},
 		"AT PostgreSQL":           {dsn: testenv.PostgreSQL, cfg: datasource.Config{Driver: "pgx"}},
 		"AT MariaDB":              {dsn: testenv.MariaDB, cfg: datasource.Config{Driver: "mysql"}},
-		"XA PostgreSQL":           {dsn: testenv.PostgreSQL, cfg: datasource.Config{Driver: "pgx", Mode: datasource.XA}, preset: 1},
+		"XA PostgreSQL":           {dsn: testenv.PostgreSQL, cfg: datasource.Config{Driver: "pgx", Mode: datasource.XA}},
 		"XA MariaDB":              {dsn: testenv.MariaDB, cfg: datasource.Config{Driver: "mysql", Mode: datasource.XA}},
 		"XA MySQL and found rows": {dsn: testenv.MySQL, options: "clientFoundRows=true", cfg: datasource.Config{Driver: "mysql", Mode: datasource.XA}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.cfg.DSN = testenv.WithParameters(c.dsn(t), c.options)
 			c.cfg.TrustedTriggers = "audit"
-			s, _ := openCounterWith(t, client.Config{Preset: c.preset, TM: tm.Config{Checked: c.preset == 0}}, c.cfg)
+			s, _ := openCounter(t, c.cfg)
 			for _, statement := range append([]string{
 				"ALTER TABLE counter ADD n2 INT", "CREATE TABLE trail (n INT)",
 				"CREATE TABLE audited (id INT PRIMARY KEY, n INT)", "INSERT INTO audited VALUES (1, 0)",

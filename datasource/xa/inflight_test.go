@@ -105,9 +105,9 @@ func TestWhatACommitAwaits(t *testing.T) {
 			require.NoError(t, err)
 			group.Watch()
 			end(c, x)
-			failures, err := group.Seal(expired, time.Now().Add(testTimeout))
+			failure, err := group.Seal(expired, time.Now().Add(testTimeout))
 			require.NoError(t, err)
-			assert.ErrorContains(t, failures.Write, cause)
+			assert.ErrorContains(t, failure, cause)
 		}
 	})
 }
