@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -28,7 +29,6 @@ import (
 	"github.com/qiao-tx/qiao/storage/redis"
 	"github.com/qiao-tx/qiao/storage/replica"
 	"github.com/qiao-tx/qiao/storage/shared"
-	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
 // writeDirectories creates the data directories of a new format. They contain the transactions of format 1, a snapshot,
@@ -41,10 +41,14 @@ func writeDirectories(t *testing.T, format string) {
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(filepath.Join("testdata", format, name), content, 0o644))
 	}
+	db, err := os.ReadFile("testdata/format1/db.json")
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join("testdata", format, "postgresql.json"), db, 0o644))
 	dir := t.TempDir()
 	store, err := replica.Open(replica.Config{Dir: filepath.Join(dir, "one"), ReserveBytes: -1})
 	require.NoError(t, err)
 	fillSample(t, directory(t, "testdata/format1", "one"), store)
+	addAccountsAndKeys(t, store, filepath.Join("testdata", format, "one.keys.json"))
 	require.NoError(t, store.Close())
 
 	var members []replica.Member
@@ -78,7 +82,9 @@ func writeDirectories(t *testing.T, format string) {
 		}()
 		stores = append(stores, store)
 	}
-	fillSample(t, filepath.Join(directory(t, "testdata/format1", "cluster"), "c"), <-leads)
+	leader := <-leads
+	fillSample(t, filepath.Join(directory(t, "testdata/format1", "cluster"), "c"), leader)
+	addAccountsAndKeys(t, leader, filepath.Join("testdata", format, "cluster.keys.json"))
 	for _, store := range stores {
 		require.NoError(t, store.Close())
 	}
@@ -112,19 +118,19 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 	}
 }
 
-// writeDumps makes this version store the transactions of format 1 in MariaDB and in Redis, and saves dumps of both.
+// writeDumps makes this version store the transactions of format 1 in MariaDB, PostgreSQL and Redis, and saves a dump of
+// each.
 func writeDumps(t *testing.T, format string) {
 	t.Helper()
-	fill := func(from, to storage.Store) {
+	fill := func(name string, from, to storage.Store) {
 		_, err := move.Copy(t.Context(), from.(storage.Movable), to.(storage.Movable), move.Options{Source: "a sample"})
 		require.NoError(t, err)
+		addAccountsAndKeys(t, to.(storage.Movable), filepath.Join(format, name+".keys.json"))
 		beginTracked(t, to.(shared.Electoral))
 		require.NoError(t, errors.Join(from.Close(), to.Close()))
 	}
 	dsn := testenv.MariaDB(t)
-	tables, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098", Elects: true})
-	require.NoError(t, err)
-	fill(openMariaDB(t, "testdata/format1"), tables)
+	fill("db", openMariaDB(t, "testdata/format1"), openTables(t, "mariadb", dsn))
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
 	host, port, _ := strings.Cut(cfg.Addr, ":")
@@ -133,11 +139,18 @@ func writeDumps(t *testing.T, format string) {
 	require.NoError(t, err)
 	writeCompressed(t, filepath.Join(format, "mariadb.sql.zst"), []byte(strings.ReplaceAll(string(dump), cfg.DBName, "seata")))
 
+	dsn = testenv.PostgreSQL(t)
+	fill("postgresql", openMariaDB(t, "testdata/format1"), openTables(t, "postgresql", dsn))
+	dump, err = exec.Command("pg_dump", "--inserts", "--no-owner", "--no-privileges", dsn).Output()
+	require.NoError(t, err)
+	dump = regexp.MustCompile(`(?m)^\\(un)?restrict .*`).ReplaceAll(dump, nil) // These commands are for psql.
+	writeCompressed(t, filepath.Join(format, "postgresql.sql.zst"), dump)
+
 	dir := t.TempDir()
 	server := testenv.Redis(t, "--dir", dir, "--appendonly", "no")
 	keys, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099", Elects: true})
 	require.NoError(t, err)
-	fill(openRedis(t, "testdata/format1"), keys)
+	fill("redis", openRedis(t, "testdata/format1"), keys)
 	server.Do(t, "SAVE")
 	dump, err = os.ReadFile(filepath.Join(dir, "dump.rdb"))
 	require.NoError(t, err)

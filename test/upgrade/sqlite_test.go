@@ -15,16 +15,24 @@ func eachSample(t *testing.T, name string, fill func(t *testing.T, dir string, s
 	if *write != "" {
 		t.Run("write", func(t *testing.T) {
 			dir := t.TempDir()
-			fill(t, dir, func() {
-				copied := filepath.Join(t.TempDir(), name)
-				_, err := openSQLite(t, dir, name).ExecContext(t.Context(), "VACUUM INTO ?", copied)
-				require.NoError(t, err)
-				content, err := os.ReadFile(copied)
-				require.NoError(t, err)
-				writeCompressed(t, filepath.Join("testdata", *write, name+".zst"), content)
-			})
+			fill(t, dir, func() { saveSample(t, dir, name) })
 		})
 	}
+	readSamples(t, name, test)
+}
+
+// saveSample stores a copy of the named SQLite database as this version's sample.
+func saveSample(t *testing.T, dir, name string) {
+	copied := filepath.Join(t.TempDir(), name)
+	_, err := openSQLite(t, dir, name).ExecContext(t.Context(), "VACUUM INTO ?", copied)
+	require.NoError(t, err)
+	content, err := os.ReadFile(copied)
+	require.NoError(t, err)
+	writeCompressed(t, filepath.Join("testdata", *write, name+".zst"), content)
+}
+
+// readSamples runs test on a copy of each release's SQLite database with the given name.
+func readSamples(t *testing.T, name string, test func(t *testing.T, dir string)) {
 	samples, err := filepath.Glob(filepath.Join("testdata", "*", name+".zst"))
 	require.NoError(t, err)
 	require.NotEmpty(t, samples)

@@ -40,8 +40,11 @@ func TestStoresOpenWhole(t *testing.T) {
 	}
 	for _, format := range formats(t) {
 		for name, open := range map[string]func(*testing.T, string) storage.Store{
-			"one": openDirectory, "db": openMariaDB, "redis": openRedis,
+			"one": openDirectory, "db": openMariaDB, "postgresql": openPostgreSQL, "redis": openRedis,
 		} {
+			if _, err := os.Stat(filepath.Join(format, name+".json")); err != nil && name == "postgresql" {
+				continue // The older samples have no dump of PostgreSQL.
+			}
 			t.Run(filepath.Base(format)+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				check(t, open(t, format), format, name)
@@ -114,6 +117,7 @@ func check(t *testing.T, store storage.Store, format, name string) {
 	}
 	checkTransactions(t, store, filepath.Join(format, name+".json"))
 	checkStates(t, store, filepath.Join(format, name+".states.zst"))
+	checkAccountsAndKeys(t, store.(storage.Movable), filepath.Join(format, name+".keys.json"))
 }
 
 // expectedTransaction is the expected state of a transaction, as recorded by the program that filled the store.
@@ -331,7 +335,23 @@ func openMariaDB(t *testing.T, format string) storage.Store {
 	require.True(t, found)
 	_, err = db.ExecContext(t.Context(), settings+tables)
 	require.NoError(t, err)
-	store, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098", Elects: true})
+	return openTables(t, "mariadb", dsn)
+}
+
+func openPostgreSQL(t *testing.T, format string) storage.Store {
+	t.Helper()
+	dsn := testenv.PostgreSQL(t)
+	db, err := sql.Open("pgx", dsn)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, db.Close()) }()
+	_, err = db.ExecContext(t.Context(), string(unpack(t, filepath.Join(format, "postgresql.sql.zst"))))
+	require.NoError(t, err)
+	return openTables(t, "postgresql", dsn)
+}
+
+func openTables(t *testing.T, database, dsn string) storage.Store {
+	t.Helper()
+	store, err := sqldb.Open(t.Context(), sqldb.Config{Type: database, DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098", Elects: true})
 	require.NoError(t, err)
 	return store
 }
