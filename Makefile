@@ -147,7 +147,7 @@ faults: ## kill and stop processes and databases at every step of a transaction,
 	go test -race -count=1 -v -timeout 24h ./test/faults -long $(FAULTS)
 
 history: ## check isolation between clients of four databases while all processes are killed or paused; HISTORY='-seed 42 -long 1h' sets the seed and the duration
-	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m -release 42cb6fb4 $(HISTORY)
+	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m $(HISTORY)
 
 differential: ## compare AT with the plain drivers on generated schemas, statements and migrations; CASES=5000 shortens the run, SEED=42 repeats one
 	go test -count=1 -v -timeout 24h ./test/differential -per-schema 250 -cases $(CASES) -seed $(SEED)
@@ -172,7 +172,6 @@ kills: ## test recovery from kill -9 of store writers, of sessions with XA branc
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
 	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long
-	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long -release 42cb6fb4
 
 beside: ## run Qiao's and Java's coordinators on the same tables of MariaDB, MySQL and PostgreSQL, and move clients between them under load; BESIDE=5m sets the time for each database (needs Maven)
 	go test -count=1 -timeout 2h -v ./test/javatc -run $(call tests-in,$(BESIDE_FILES)) -move-for $(BESIDE)

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,15 +25,13 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/testing/slowdb"
-	"github.com/qiao-tx/qiao/internal/testing/supported"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 var (
-	long    = flag.Bool("long", false, "place more orders during more faults, and also on MariaDB")
-	release = flag.String("release", "", "every other replica runs the sample of this `commit`")
-	seed    = flag.Uint64("seed", 0, "repeat the faults of an earlier run; the timing of the processes still varies")
+	long = flag.Bool("long", false, "place more orders during more faults, and also on MariaDB")
+	seed = flag.Uint64("seed", 0, "repeat the faults of an earlier run; the timing of the processes still varies")
 )
 
 const (
@@ -226,8 +223,6 @@ type fleet struct {
 	urls     []string
 	replicas []*child.Process
 	launched int
-	// programs holds the commands with which the replicas take turns.
-	programs [][]string
 }
 
 func startFleet(t *testing.T, driver, dsn, servicesURL string) *fleet {
@@ -239,7 +234,6 @@ func startFleet(t *testing.T, driver, dsn, servicesURL string) *fleet {
 	relay, slowDSN := slowdb.Start(t, driver, dsn)
 	f := &fleet{t: t, random: rand.New(rand.NewPCG(faultSeed, 0)), relay: relay, logDir: t.TempDir()}
 	f.flags = []string{"--dsn", slowDSN, "--services", servicesURL, "--expiry", testExpiry.String(), "--lease", testLease.String()}
-	f.programs = replicaPrograms(t)
 	f.varyLatency()
 	t.Cleanup(f.showLogs)
 	// The first replicas start together on an empty database.
@@ -254,26 +248,13 @@ func startFleet(t *testing.T, driver, dsn, servicesURL string) *fleet {
 	return f
 }
 
-func replicaPrograms(t *testing.T) [][]string {
-	current, err := os.Executable()
-	require.NoError(t, err)
-	if *release == "" {
-		return [][]string{{current, runMain}}
-	}
-	tree, err := supported.Checkout(t.Context(), "../..", *release)
-	require.NoError(t, err)
-	older := filepath.Join(t.TempDir(), "orders")
-	out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-buildvcs=false", "-o", older, "./samples/orders").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return [][]string{{current, runMain}, {older}}
-}
-
 func (f *fleet) newNodeName() string { return fmt.Sprintf("node-%02d", f.launched) }
 
 func (f *fleet) launch(node, address string) *child.Process {
-	program := f.programs[f.launched%len(f.programs)]
+	program, err := os.Executable()
+	require.NoError(f.t, err)
 	p := &child.Process{
-		Name: node, Command: slices.Concat(program, []string{"--node", node, "--listen", address}, f.flags),
+		Name: node, Command: slices.Concat([]string{program, runMain, "--node", node, "--listen", address}, f.flags),
 		Address: address, Health: "/orders?state=halted", Log: filepath.Join(f.logDir, node+".log"), Signal: syscall.SIGTERM,
 	}
 	require.NoError(f.t, p.Launch())

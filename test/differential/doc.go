@@ -24,8 +24,4 @@
 // REPEATABLE READ. No transaction may fail, and the tables must end up equal. Unrelated transactions and their
 // rollbacks are interleaved in one goroutine, so any wait between them shows up as a hang. Transactions that share rows
 // run concurrently. For a long run, use make concurrent.
-//
-// TestNoRegressions, which is part of "make promise", runs the same generated cases on an earlier release and on the
-// working tree. Each version runs in a separate process, with concurrent callers, behind PgBouncer, or as a database
-// user with few privileges.
 package differential

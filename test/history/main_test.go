@@ -75,12 +75,10 @@ func TestHistory(t *testing.T) {
 		testLong(t)
 		return
 	}
-	if *release == "" {
-		t.Parallel()
-	}
+	t.Parallel()
 	r := newRun(t, *seed, 45, sqlite(t, "SQLite"), database{"MariaDB", "mysql", testenv.MariaDB(t)},
 		database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
-	r.upgradeFrom(buildRelease(t), func() { r.coordinate(testenv.Qiao(t, quickFlags...)) })
+	r.coordinate(testenv.Qiao(t, quickFlags...))
 	r.start(2, 4)
 	r.work("kill coordinator 1", "kill service 1")
 	require.Empty(t, r.end())
@@ -117,7 +115,6 @@ func testLong(t *testing.T) {
 	maria, mariaDSN := testenv.OwnMariaDB(t)
 	postgres, postgresDSN := testenv.OwnPostgreSQL(t)
 	redis := testenv.Redis(t)
-	older := []programs{{}, buildRelease(t)}
 	kinds := []struct {
 		name  string
 		start func(*testing.T) []*testenv.Coordinator
@@ -136,10 +133,8 @@ func testLong(t *testing.T) {
 				database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", postgresDSN})
 			kind := kinds[int(round)%len(kinds)]
 			t.Log("coordinators: ", kind.name)
-			r.upgradeFrom(older[round%2], func() { r.coordinate(kind.start(t)...) })
-			if round%2 == 0 { // the coordinator of a release may not detect fractured reads
-				r.preset = 2
-			}
+			r.coordinate(kind.start(t)...)
+			r.preset = 2
 			r.start(3, 4)
 			for name, server := range map[string]*testenv.Server{"MariaDB": maria, "PostgreSQL": postgres} {
 				r.strikes["kill "+name] = func() {

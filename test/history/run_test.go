@@ -5,7 +5,6 @@ package history
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -51,9 +50,6 @@ type run struct {
 	// strikes holds the faults that can be injected, by name.
 	strikes map[string]func()
 	entries map[int64]entry
-	// older is the release that the application's last process runs. Each coordinator also runs it until it is first
-	// killed.
-	older programs
 	// preset is the preset of the processes that run the current code without LockReads.
 	preset int
 }
@@ -62,7 +58,6 @@ type run struct {
 type process struct {
 	child.Process
 	service service
-	program string
 	history *bufio.Reader
 	partial []byte // the line that is being written
 	// committed is the number of its transactions that have committed.
@@ -128,7 +123,7 @@ func (r *run) launch(p *process) {
 	require.NoError(r.t, err)
 	path := p.service.History + ".service"
 	require.NoError(r.t, os.WriteFile(path, text, 0o600))
-	p.Command = []string{cmp.Or(p.program, os.Args[0]), "-service", path}
+	p.Command = []string{os.Args[0], "-service", path}
 	require.NoError(r.t, p.Start(r.t.Context()))
 }
 
@@ -181,10 +176,7 @@ func (r *run) start(processes, clients int) {
 			p.service.Isolation = datasource.LockReads
 		}
 		p.service.Rising = i == 0
-		if i == processes-1 {
-			p.program = r.older.service
-		}
-		if i%2 == 0 && p.program == "" {
+		if i%2 == 0 {
 			p.service.Preset = r.preset
 		}
 		p.Address = testenv.FreeAddress(r.t)

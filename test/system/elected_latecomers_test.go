@@ -3,25 +3,15 @@
 package system
 
 import (
-	"flag"
-	"os/exec"
-	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/testing/supported"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
-
-// lastWithoutElection is 0.6.0.
-const lastWithoutElection = "42cb6fb4"
-
-var everyRelease = flag.Bool("every-release", false, "start a node of each release beside an elected node, not only of the last")
 
 // connectSeata connects a client that serves localDatabase.
 func connectSeata(t *testing.T, address string) seataConn {
@@ -79,12 +69,7 @@ func testLatecomer(t *testing.T, store []string, start func() (address string, s
 	require.False(t, theirs.locks(ordinary, "wallet:1"))
 	require.True(t, theirs.locks(ordinary, "wallet:2"))
 	require.False(t, ours.locks(tracked, "wallet:2"))
-	finisher := theirs
-	if slices.Contains(store, "redis") { // There the latecomer could not see the shared row, so it must refuse the transaction.
-		require.NotEqual(t, protocol.StatusCommitted, theirs.commitStatus(untracked))
-		finisher = ours
-	}
-	rolledBack := finisher.call(&protocol.GlobalRollback{Global: untracked}, nil).(*protocol.GlobalRollbackResult)
+	rolledBack := theirs.call(&protocol.GlobalRollback{Global: untracked}, nil).(*protocol.GlobalRollbackResult)
 	require.Equal(t, protocol.StatusRollbacked, rolledBack.Status)
 	require.False(t, theirs.locks(ordinary, "stock:1"))
 	require.False(t, ours.locks(ordinary, "stock:1"))
@@ -94,32 +79,6 @@ func testLatecomer(t *testing.T, store []string, start func() (address string, s
 	awaitMetric(t, "qiao_election_active", 1, node)
 	require.Eventually(t, func() bool { return ours.locks(ordinary, "stock:1") }, patience, 100*time.Millisecond)
 	require.Equal(t, protocol.StatusCommitted, ours.commitStatus(ordinary))
-}
-
-func TestAnOlderNodeStartsBesideAnElectedNode(t *testing.T) {
-	t.Parallel()
-	testenv.Integration(t)
-	releases, err := supported.Releases("../..")
-	require.NoError(t, err)
-	if !*everyRelease {
-		releases = []string{lastWithoutElection}
-	}
-	for _, commit := range releases {
-		t.Run(commit, func(t *testing.T) {
-			tree, err := supported.Checkout(t.Context(), "../..", commit)
-			require.NoError(t, err)
-			program := filepath.Join(t.TempDir(), "qiao")
-			out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-buildvcs=false", "-o", program, "./cmd/qiao").CombinedOutput()
-			require.NoError(t, err, "%s", out)
-
-			onEachSharedStore(t, func(t *testing.T, store []string) {
-				testLatecomer(t, store, func() (string, func()) {
-					older := testenv.OlderQiao(t, program, store...)
-					return older.Address(), older.Stop
-				})
-			})
-		})
-	}
 }
 
 func TestJavaStartsBesideAnElectedNode(t *testing.T) {

@@ -41,15 +41,6 @@ func Qiao(t testing.TB, arguments ...string) *Coordinator {
 	return c
 }
 
-// OlderQiao is like Qiao, but starts the executable of a release. It passes only flags that every release knows.
-func OlderQiao(t testing.TB, program string, arguments ...string) *Coordinator {
-	t.Helper()
-	c := newCoordinator(t, program, nil)
-	c.arguments = slices.Clone(arguments)
-	c.Restart()
-	return c
-}
-
 // QiaoProgram returns the path of the qiao executable under test. If QiaoVariable is not set, it builds an executable,
 // which is removed when the test ends.
 func QiaoProgram(t testing.TB) string {
