@@ -45,7 +45,7 @@ var links = map[string]link{
 	"net/http to Hertz": func(t *testing.T, h action) action { return netHTTPCall(hertzServer(t, h)) },
 }
 
-// fixture holds a coordinator and a database with a stock of lamps. Its client uses preset 2.
+// fixture holds a coordinator and a database with a stock of lamps.
 type fixture struct {
 	t   *testing.T
 	env *demo.Env

@@ -75,7 +75,7 @@ func testTrees(t *testing.T, s *system, b backend, count int) {
 			t.Logf("%5d committed and %5d did not after a handler of which this is true: %s", commits[f], rollbacks[f], f)
 			assert.Positive(t, commits[f]+rollbacks[f], "no tree had the fault: %s", f)
 		}
-		assert.NotEmpty(t, commits, "a preset that refuses everything keeps exact books, too")
+		assert.NotEmpty(t, commits, "an SDK that refuses everything keeps exact books, too")
 	})
 }
 
@@ -109,7 +109,7 @@ func openApplication(t *testing.T, s *system, b backend) *application {
 	app := &application{system: s, breaker: newBreaker()}
 	logger := slog.New(slog.NewTextHandler(&app.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	var err error
-	app.client, err = client.Open(t.Context(), client.Config{Addresses: []string{b.coordinator}, ApplicationID: "trees", Preset: 1, Logger: logger})
+	app.client, err = client.Open(t.Context(), client.Config{Addresses: []string{b.coordinator}, ApplicationID: "trees", Logger: logger})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, app.client.Close(context.Background())) })
 	app.db, err = datasource.Open(t.Context(), app.client.RM(), datasource.Config{Driver: "mysql", DSN: b.dsn, Log: logger})

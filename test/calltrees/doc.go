@@ -1,5 +1,5 @@
-// Package calltrees tests the SDK's preset (its set of safe defaults) on generated trees of service calls. The calls go
-// through real routers, RPC frameworks, clients and nginx.
+// Package calltrees tests the SDK's safeguards on generated trees of service calls. The calls go through real
+// routers, RPC frameworks, clients and nginx.
 //
 // Each run of a transaction's function or of a handler may insert one row, and records which replies it treated as
 // successful. The test follows these records, starting from the function of the committed transaction, to find the work

@@ -62,7 +62,7 @@ func newShop(life context.Context, c *client.Client, dsn string) (http.Handler, 
 }
 
 func connectShop(t *testing.T, addresses ...string) *client.Client {
-	c, err := client.Open(t.Context(), client.Config{Addresses: addresses, ApplicationID: roleShop, TM: tm.Config{RollbackIfGone: true}})
+	c, err := client.Open(t.Context(), client.Config{Addresses: addresses, ApplicationID: roleShop})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close(context.Background()) })
 	return c

@@ -15,7 +15,6 @@ import (
 	"sync"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // These environment variables give a child process its role and its configuration.
@@ -48,7 +47,7 @@ func playRole(ctx context.Context, role string) error {
 		return fmt.Errorf("%s: %w", configVariable, err)
 	}
 	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{cfg.Coordinator}, ApplicationID: cfg.Name, TM: tm.Config{RollbackIfGone: role == roleShop},
+		Addresses: []string{cfg.Coordinator}, ApplicationID: cfg.Name,
 		// A coordinator that was killed may need long to start again on a busy machine.
 		TMTimeout: patience, RMTimeout: patience / 3, ConnectTimeout: patience / 6,
 	})

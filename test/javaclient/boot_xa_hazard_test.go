@@ -20,13 +20,13 @@ import (
 func TestAFailedXABranchOfSpringBoot(t *testing.T) {
 	eachBootVersion(t, func(t *testing.T, version string) {
 		// Each case has its own pool: after an XA branch, Java may get a connection that it cannot use.
-		withPreset, without := new(mixed), new(mixed)
-		for _, m := range []*mixed{withPreset, without} {
+		strict, lenient := new(mixed), new(mixed)
+		for _, m := range []*mixed{strict, lenient} {
 			m.dsn, m.url, m.plain = postgreSQL(t)
 			execAll(t, m.plain, "CREATE TABLE orders (code INT REFERENCES code DEFERRABLE INITIALLY DEFERRED)")
 		}
 		tc := testenv.Qiao(t)
-		startBoot(t, tc, version, "XA", withPreset, without)
+		startBoot(t, tc, version, "XA", strict, lenient)
 		order := func(m *mixed, initiator *client.Client) error {
 			return runInGo(t, initiator, "order", func(ctx context.Context) error {
 				require.Empty(t, m.inJava(xid.FromContext(ctx), "INSERT INTO orders VALUES (2)").Error)
@@ -35,15 +35,15 @@ func TestAFailedXABranchOfSpringBoot(t *testing.T) {
 			})
 		}
 
-		strict, err := client.Open(t.Context(), client.Config{Addresses: []string{tc.Address()}, ApplicationID: "strict", Preset: 1})
-		require.NoError(t, err)
-		assert.ErrorIs(t, order(withPreset, strict), tm.ErrRolledBack)
-		require.NoError(t, strict.Close(t.Context()))
-		assert.Equal(t, 100, accounts(t, withPreset.plain)["ann"])
+		assert.ErrorIs(t, order(strict, strict.goApp), tm.ErrRolledBack)
+		assert.Equal(t, 100, accounts(t, strict.plain)["ann"])
 		assert.Empty(t, servertest.Hazards(t, tc.Address()))
 
-		require.NoError(t, order(without, without.goApp))
-		assert.Equal(t, 99, accounts(t, without.plain)["ann"])
+		initiator, err := client.Open(t.Context(), client.Config{Addresses: []string{tc.Address()}, ApplicationID: "lenient", Without: client.PreparedBranches})
+		require.NoError(t, err)
+		require.NoError(t, order(lenient, initiator))
+		require.NoError(t, initiator.Close(t.Context()))
+		assert.Equal(t, 99, accounts(t, lenient.plain)["ann"])
 		hazards := servertest.Hazards(t, tc.Address())
 		require.Len(t, hazards, 1)
 		assert.Equal(t, "failed-xa-branch", hazards[0].Kind)

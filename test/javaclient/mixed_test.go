@@ -130,13 +130,13 @@ func TestGoAndJavaTogether(t *testing.T) {
 		url, plain := database(t, dsn)
 		m := s.startMixed(t, server.Name, dsn, url, plain)
 		t.Run(server.Name, func(t *testing.T) { m.testTogether(t, server.Name) })
-		t.Run("preset 2 on "+server.Name, m.testCommittedReads)
+		t.Run("committed reads on "+server.Name, m.testCommittedReads)
 		all = append(all, m)
 	}
 	dsn, url, plain := postgreSQL(t)
 	m := s.startMixed(t, "PostgreSQL", dsn, url, plain)
 	t.Run("PostgreSQL", m.testOnPostgreSQL)
-	t.Run("preset 2 on PostgreSQL", m.testCommittedReads)
+	t.Run("committed reads on PostgreSQL", m.testCommittedReads)
 	all = append(all, m)
 
 	var left []func(t *testing.T) // each function makes Go end a transaction that Java has left open

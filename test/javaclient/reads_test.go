@@ -19,9 +19,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// underPreset2 opens the database under preset 2 for an additional Go service, which runs until the test ends.
-func (m *mixed) underPreset2(t *testing.T) *sql.DB {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{m.tc.Address()}, ApplicationID: "reader", Without: ^client.CommittedReads})
+// openReader opens the database for an additional Go service, which runs until the test ends.
+func (m *mixed) openReader(t *testing.T) *sql.DB {
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{m.tc.Address()}, ApplicationID: "reader"})
 	require.NoError(t, err)
 	cfg := datasource.Config{Driver: "mysql", DSN: m.dsn, LockWait: 50 * time.Millisecond}
 	if strings.HasPrefix(m.dsn, "postgres:") {
@@ -36,9 +36,9 @@ func (m *mixed) underPreset2(t *testing.T) *sql.DB {
 	return db
 }
 
-// testCommittedReads makes Java change a row that a Go service under preset 2 loads and saves.
+// testCommittedReads makes Java change a row that a Go service loads and saves.
 func (m *mixed) testCommittedReads(t *testing.T) {
-	db := m.underPreset2(t)
+	db := m.openReader(t)
 	const load, save = "SELECT money FROM account WHERE owner = 'ann'", "UPDATE account SET money = 0 WHERE owner = 'ann'"
 	exec := func(ctx context.Context, statement string) error {
 		_, err := db.ExecContext(ctx, statement)

@@ -164,13 +164,13 @@ func (s *shop) testPausedInitiator(t *testing.T) {
 // keep-alives. So the shop's own keep-alives are seen to work.
 func (s *shop) testKilledInitiator(t *testing.T) {
 	g, done := s.startOrder(t)
-	silent := s.openGo(t, 2)
+	silent := s.openGo(t)
 	tx, err := silent.TM().Begin(t.Context(), tm.Options{Name: "silent"})
 	require.NoError(t, err)
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
 	_ = silent.Close(cancelled) // it reports the open transaction
-	_, _ = s.openGo(t, 0).TM().Wait(t.Context(), tx.XID())
+	_, _ = s.openGo(t).TM().Wait(t.Context(), tx.XID())
 	g.open()
 	assert.NotContains(t, string(<-done), "exception")
 	s.expectTaken(t, 1)

@@ -400,7 +400,7 @@ func (s savesTest) testStatements(t *testing.T) {
 	}
 	t.Run("Go's Retries", func(t *testing.T) {
 		id, attempts := s.newItem(t), 0
-		app, _ := s.openGo(t, 2)
+		app, _ := s.openGo(t)
 		require.NoError(t, app.TM().Run(t.Context(), tm.Options{Name: "sale", Retries: 1}, func(ctx context.Context) error {
 			require.NoError(t, (<-s.start(t, "/statements", xid.FromContext(ctx), []sqlStep{withArguments("SELECT n FROM item WHERE id = ?", id)})).err)
 			attempts++
@@ -452,7 +452,7 @@ func (s savesTest) testColumnTypes(t *testing.T) {
 // testBusyRow lets three callers in Java and three in Go load and save one row. Every fifth order rolls back.
 func (s savesTest) testBusyRow(t *testing.T) {
 	const orders = 60
-	app, db := s.openGo(t, 2)
+	app, db := s.openGo(t)
 	for _, style := range saleStyles {
 		runInTime(t, style, func(t *testing.T) string {
 			id := s.newItem(t)

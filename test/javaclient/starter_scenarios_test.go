@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -162,9 +162,8 @@ func (s *shop) testBusinessKey(t *testing.T) {
 
 // testGoInitiator makes Go call the shop twice, and ignore that the second call found the item sold out.
 func (s *shop) testGoInitiator(t *testing.T) {
-	place := func(t *testing.T, preset int, accept bool) (x string, err error) {
-		err = s.openGo(t, preset).TM().Run(t.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
-			x = xid.FromContext(ctx)
+	place := func(t *testing.T, app *client.Client, accept bool) error {
+		return app.TM().Run(t.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 			require.NoError(t, s.join(ctx, take))
 			if accept {
 				ctx = tm.AcceptErrors(ctx)
@@ -172,23 +171,19 @@ func (s *shop) testGoInitiator(t *testing.T) {
 			require.NoError(t, s.join(ctx, sellOut))
 			return nil
 		})
-		return x, err
 	}
-	t.Run("preset 2", func(t *testing.T) {
-		_, err := place(t, 2, false)
+	t.Run("refused", func(t *testing.T) {
+		err := place(t, s.openGo(t), false)
 		assert.ErrorContains(t, err, "SoldOut")
 		s.expectTaken(t, 0)
 	})
 	t.Run("accepted", func(t *testing.T) {
-		_, err := place(t, 2, true)
-		assert.NoError(t, err)
+		assert.NoError(t, place(t, s.openGo(t), true))
 		s.expectTaken(t, 1)
 	})
-	t.Run("no preset", func(t *testing.T) {
-		x, err := place(t, 0, false)
-		assert.NoError(t, err)
-		s.expectTaken(t, 1)
-		s.expectHiddenError(t, x)
+	t.Run("refused without CheckedCommits", func(t *testing.T) {
+		assert.ErrorIs(t, place(t, s.openGoWithout(t, client.CheckedCommits), false), tm.ErrHiddenError)
+		s.expectTaken(t, 0)
 	})
 }
 

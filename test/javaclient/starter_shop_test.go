@@ -77,9 +77,12 @@ func openMarket(t *testing.T, s stack) *market {
 	return m
 }
 
-// openGo connects a Go service.
-func (m *market) openGo(t *testing.T, preset int) *client.Client {
-	app, err := client.Open(t.Context(), client.Config{Addresses: []string{m.coordinator}, ApplicationID: "go-shop", Preset: preset})
+// openGo connects a Go service with the default settings.
+func (m *market) openGo(t *testing.T) *client.Client { return m.openGoWithout(t, 0) }
+
+// openGoWithout connects a Go service that turns some safeguards off.
+func (m *market) openGoWithout(t *testing.T, off client.Safeguard) *client.Client {
+	app, err := client.Open(t.Context(), client.Config{Addresses: []string{m.coordinator}, ApplicationID: "go-shop", Without: off})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, app.Close(context.Background())) })
 	return app
@@ -284,7 +287,7 @@ func (s *shop) expectTakenFrom(t *testing.T, name string, n int) {
 // the reservation. Only statements that queue wait for a reservation. A row lock would also delay the statements for
 // which Seata polls, so it could not prove that a statement queues.
 func (s *shop) reserve(t *testing.T, name string) (holder string, release func()) {
-	app := s.openGo(t, 0)
+	app := s.openGo(t)
 	tx, err := app.TM().Begin(t.Context(), tm.Options{Name: "holder"})
 	require.NoError(t, err)
 	queue := app.RM().(rm.LockReserver)

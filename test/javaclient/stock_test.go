@@ -82,7 +82,7 @@ func openStock(t testing.TB, on stockStack) *stock {
 	}
 
 	s.config = cfg
-	s.app, s.db = s.openGo(t, 0)
+	s.app, s.db = s.openGo(t)
 
 	connections := &http.Transport{MaxIdleConnsPerHost: stockAccounts}
 	t.Cleanup(connections.CloseIdleConnections)
@@ -91,8 +91,8 @@ func openStock(t testing.TB, on stockStack) *stock {
 }
 
 // openGo connects a Go service to the coordinator and the database.
-func (s *stock) openGo(t testing.TB, preset int) (*client.Client, *sql.DB) {
-	app, err := client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-stock", Preset: preset})
+func (s *stock) openGo(t testing.TB) (*client.Client, *sql.DB) {
+	app, err := client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-stock"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, app.Close(context.Background())) })
 	db, err := datasource.Open(t.Context(), app.RM(), s.config)

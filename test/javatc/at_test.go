@@ -196,7 +196,7 @@ var lockScenarios = []scenario{
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "preset 2 loses no update", play: testPreset2,
+		name: "a load and save loses no update", play: testLoadAndSave,
 		want: outcome{rows: "1=19 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{

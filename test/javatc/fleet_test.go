@@ -125,7 +125,7 @@ func testFleet(t *testing.T) {
 	awaitListed(one, two) // each has registered itself
 
 	c, err := client.Open(t.Context(), client.Config{
-		Resolver: r, ResolveEvery: time.Hour, ApplicationID: "fleet", Logger: slog.New(slog.DiscardHandler),
+		Resolver: r, ResolveEvery: time.Hour, ApplicationID: "fleet", Without: client.CheckedCommits, Logger: slog.New(slog.DiscardHandler),
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })

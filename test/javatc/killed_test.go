@@ -23,8 +23,8 @@ import (
 const briefTimeout = 10 * time.Second
 
 // connectDirectly returns the configuration of an application that bypasses the relay.
-func (c *coordinator) connectDirectly() client.Config {
-	return client.Config{Addresses: []string{c.address}, TMTimeout: briefTimeout, RMTimeout: briefTimeout}
+func (tc *coordinator) connectDirectly() client.Config {
+	return client.Config{Addresses: []string{tc.address}, TMTimeout: briefTimeout, RMTimeout: briefTimeout}
 }
 
 // testKilled kills the coordinator. Whatever the applications are doing, they must get typed errors in time. After the

@@ -53,6 +53,7 @@ func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 	t.Parallel()
 	java, tc := startJava(t)
 	t.Run("registration", func(t *testing.T) { testRegistration(t, tc) })
+	t.Run("the default settings are refused with a remedy", func(t *testing.T) { testDefaultsAreRefused(t, tc) })
 	t.Run("stories", func(t *testing.T) {
 		if *long { // Java only: our coordinator starts the deletion after a day
 			t.Run("undo logs are deleted", func(t *testing.T) {

@@ -93,7 +93,7 @@ func newTravel(t *testing.T, tc *coordinator, answer map[string][]error) *travel
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))
 	w.db = db
-	w.app = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: newApplicationID()})
+	w.app = tc.openClient(t, client.Config{ApplicationID: newApplicationID()})
 	return w
 }
 

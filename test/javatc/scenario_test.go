@@ -151,7 +151,7 @@ func newEnv(t *testing.T, tc *coordinator, cfg client.Config) *env {
 	e.plainOther = e.createTables("sqlite", file)
 	e.app = e.open(cfg)
 	e.participantID = newApplicationID()
-	e.participant = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: e.participantID})
+	e.participant = tc.openClient(t, client.Config{ApplicationID: e.participantID})
 	e.db, e.other = e.join(e.app, "mysql", e.dsn), e.join(e.app, "sqlite", file)
 	var err error
 	e.resource, err = datasource.MySQLResourceID(e.dsn)
@@ -166,22 +166,29 @@ func (e *env) open(cfg client.Config) *client.Client {
 	if cfg.Addresses == nil {
 		cfg.Addresses = []string{e.relay.Address()}
 	}
-	return openClient(e.t, cfg)
+	return e.tc.openClient(e.t, cfg)
 }
 
 // openOther opens a client of another application, not behind the relay.
 func (e *env) openOther() *client.Client {
 	e.t.Helper()
-	return openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: newApplicationID()})
+	return e.tc.openClient(e.t, client.Config{ApplicationID: newApplicationID()})
 }
 
 // newApplicationID returns a unique application id. A Java coordinator treats all processes of an application on one
 // host as interchangeable, so each scenario needs its own id.
 func newApplicationID() string { return "go-service-" + rand.Text() }
 
-// openClient opens a client with long request timeouts, and closes it when the test ends.
-func openClient(t *testing.T, cfg client.Config) *client.Client {
+// openClient opens a client with long request timeouts, and closes it when the test ends. The client connects directly
+// unless cfg has an address. It keeps every safeguard that the coordinator supports.
+func (tc *coordinator) openClient(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
+	if cfg.Addresses == nil {
+		cfg.Addresses = []string{tc.address}
+	}
+	if tc.java {
+		cfg.Without |= client.CheckedCommits
+	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}

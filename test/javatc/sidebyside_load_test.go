@@ -69,7 +69,10 @@ func (w *world) startLoad() *transferLoad {
 	w.loads++
 	l.number.Store(w.loads * 1_000_000)
 	var err error
-	cfg := client.Config{ApplicationID: "go-shop", TMTimeout: time.Minute, RMTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler)}
+	cfg := client.Config{
+		ApplicationID: "go-shop", TMTimeout: time.Minute, RMTimeout: time.Minute, Logger: slog.New(slog.DiscardHandler),
+		Without: client.CheckedCommits, // some transactions begin on the Java coordinator
+	}
 	if w.registry != nil {
 		cfg.Resolver = w.registry
 	} else {

@@ -118,7 +118,7 @@ func testAway(e *env) error {
 	require.NoError(e.t, e.participant.Close(e.t.Context()))
 	err := tx.Commit(e.t.Context())
 	e.await(tx.XID(), protocol.StatusCommitRetrying, protocol.StatusCommitting)
-	e.participant = openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: e.participantID})
+	e.participant = e.tc.openClient(e.t, client.Config{ApplicationID: e.participantID})
 	require.NoError(e.t, e.participant.RM().RegisterResource(e.t.Context(), s))
 	return err
 }

@@ -26,7 +26,7 @@ import (
 // still open when its transaction times out.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
-	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: newApplicationID(), Logger: slog.Default()})
+	app := tc.openClient(t, client.Config{ApplicationID: newApplicationID(), Logger: slog.Default()})
 	maria, leftInMaria := openXA(t, app, "mysql", testenv.MariaDB(t))
 	postgres, leftInPostgres := openXA(t, app, "pgx", testenv.PostgreSQL(t))
 	run := func(timeout time.Duration, work func(ctx context.Context) error) (x string, err error) {

@@ -68,7 +68,7 @@ func activeFirst(t *testing.T, nodes []*testenv.Coordinator) (active, standby *t
 	return nodes[i], nodes[1-i]
 }
 
-// wallets is a service with the recommended preset, and a table of wallets that it loads and saves.
+// wallets is a service with a table of wallets that it loads and saves.
 type wallets struct {
 	t   *testing.T
 	app *qiao.App
