@@ -181,7 +181,7 @@ func (o *crashScenario) runUntilCrash(points int) {
 //
 //   - The saga ends in the same way as without a crash.
 //   - Each step is called at least once, always with the same key, and never after its result is in the log.
-//   - The steps are undone in the reverse order of the log.
+//   - The steps are undone in the reverse order of the log. A saga that succeeds undoes only its steps in doubt.
 func TestKilledAtEveryWriteOfCode(t *testing.T) {
 	limitRapidChecks(t, 25) // the number of scripts; each script runs once for every write that it makes
 	rapid.Check(t, func(t *rapid.T) {
@@ -289,9 +289,10 @@ func (o *crashScenario) check() {
 			}
 		}
 	}
-	if o.ended.Compensation == "" {
-		require.Empty(o, undone)
-		return
+	if o.ended.Compensation == "" { // Only the steps in doubt are undone, and only if the saga has succeeded.
+		forward = slices.DeleteFunc(forward, func(r *machine.Row) bool {
+			return o.ended.Status != machine.Succeeded || r.Status != machine.Unknown
+		})
 	}
 	var want, wantCalls []string
 	for _, r := range slices.Backward(forward) {

@@ -65,8 +65,8 @@ func (e *Engine) checkCanRun(ctx context.Context, definitionID string) error {
 	return e.states.Able(ctx, d)
 }
 
-// noticeHandler implements driver.Engines and driver.FollowUps. The driver calls it to act on notices, which are tasks stored
-// in the log, such as a request to undo a saga.
+// noticeHandler implements driver.Engines. The driver calls it to act on notices, which are tasks stored in the log,
+// such as a request to undo a saga.
 type noticeHandler struct{ e *Engine }
 
 func (n noticeHandler) CanRun(ctx context.Context, definition string) bool {

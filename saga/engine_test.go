@@ -385,7 +385,7 @@ func TestAnEngineThatLostItsSaga(t *testing.T) {
 		<-entered
 		require.Eventually(t, func() bool {
 			s, err := other.Compensate(t.Context(), run.ID, nil)
-			if errors.Is(err, saga.ErrRunning) { // the saga has not timed out yet
+			if errors.Is(err, saga.ErrUndoRequested) { // the saga has not timed out yet
 				return false
 			}
 			require.NoError(t, err)

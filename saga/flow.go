@@ -76,17 +76,16 @@ func (f *Flow[In, Out]) program() *code.Program {
 		OnUnreadSignal: f.OnUnreadSignal, HandBack: slices.Clone(f.HandBack), InheritSignals: f.InheritSignals}
 }
 
-// Step runs one step of a saga. It calls do at least once, and returns the result
-// once that is in the log. Under preset 2 (see Config.Preset), Step returns earlier,
-// and the result is logged together with the saga's next call or its end.
+// Step runs one step of a saga. It calls do at least once, and returns its result. The result is logged together with
+// the saga's next call or its end, so a crash may repeat do even after Step has returned.
 //
 // If the saga later fails or is rolled back, undo is called with the step's result. Steps are undone in reverse order.
 // undo may be nil.
 //
 // If do returns an error, Step returns it as a *StepError, and the step is "in doubt": it may or may not have done its
 // work. Its undo is then called with the zero value, and must succeed even if nothing was done. If do has certainly
-// done nothing, wrap its error with NotDone. If the saga's function handles the error and the saga succeeds, preset 2
-// undoes the step at the saga's end. Without that preset, the engine only logs a warning.
+// done nothing, wrap its error with NotDone. If the saga's function handles the error and the saga succeeds, the engine
+// undoes the step at the saga's end. If the step has no undo, the engine logs a warning.
 //
 // Do not retry a step in a loop, because each iteration has a different idempotency key. Use [StepWithRetry].
 //

@@ -88,8 +88,8 @@ func TestAReplicaThatFreezesInAWriteIsTakenOver(t *testing.T) {
 	})
 }
 
-// An earlier release sets no timeout for its transactions, so a frozen process of that release keeps its locks. These
-// locks must delay only its own sagas.
+// If a proxy refuses the timeouts of the log's transactions, a frozen process keeps its locks. These locks must delay
+// only its own sagas.
 func TestLastingLocksDelayOnlyTheirOwnSagas(t *testing.T) {
 	inEachServer(t, func(t *testing.T, f *fleet) {
 		frozen := f.open("frozen")

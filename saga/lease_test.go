@@ -130,7 +130,7 @@ func TestSnapshotAndHandoverInEachDatabase(t *testing.T) {
 			var ofDeadNodes int
 			require.NoError(t, db.QueryRow(fmt.Sprint("SELECT COUNT(*) FROM qiao_saga_owner o JOIN qiao_saga_node n "+
 				"ON n.node = o.node WHERE alive_until <= ", time.Now().UnixMilli())).Scan(&ofDeadNodes))
-			assert.Equal(t, 2, ofDeadNodes, "which earlier releases adopt")
+			assert.Equal(t, 2, ofDeadNodes, "the placeholder counts as a dead node")
 
 			copied, err := sagalog.Snapshot(t.Context(), sagalog.Config{DB: db})
 			require.NoError(t, err)

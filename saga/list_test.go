@@ -30,6 +30,9 @@ func endsAsItsKeySays(name string) *textFlow {
 			}
 			return nil
 		}
+		if key == "in doubt" {
+			refund = nil // The engine would undo the step at the saga's end.
+		}
 		if key == "nothing done" {
 			return "", errRefused
 		}
@@ -104,7 +107,8 @@ func TestListFilters(t *testing.T) {
 
 		s := a.list(saga.Filter{BusinessKey: "undo failed"})[0]
 		assert.Equal(t, saga.Summary{ID: s.ID, Name: "sale@1", BusinessKey: "undo failed", State: sagalog.StateUndoFailed,
-			Started: s.Started, Ended: s.Ended, Failure: errRefused.Error(), UndoFailure: "charge: " + errDown.Error()}, s)
+			Started: s.Started, Ended: s.Ended, Failure: errRefused.Error(), UndoFailure: "charge: " + errDown.Error(),
+			Retrying: d.memory == nil}, s)
 		assert.False(t, s.Started.IsZero() || s.Ended.Before(s.Started))
 		assert.JSONEq(t, "7", string(a.summary(id).UnreadSignals[0].Payload))
 

@@ -114,7 +114,7 @@ func (s *seller) finishes(e *saga.Engine, id string) {
 	assert.Equal(s.t, []int{70}, s.refunded)
 }
 
-// Java engines and Qiao's first releases treat every start parameter that is not null as a variable. So any extra
+// Java engines treat every start parameter that is not null as a variable. So any extra
 // parameter that Qiao stores must be null.
 func TestOtherEnginesFindNoExtraVariableInTheRoot(t *testing.T) {
 	for _, input := range []string{`"$.#root"`, `{"all": ["$.#this"]}`, `"$.keySet()"`} {
@@ -227,7 +227,8 @@ func TestCloseReleasesAMachineAfterItsCall(t *testing.T) {
 		assert.Less(t, time.Since(began), 5*time.Second)
 		other := s.open("b", nil)
 		_, err := other.Compensate(t.Context(), id, nil)
-		assert.ErrorIs(t, err, saga.ErrRunning)
+		assert.ErrorIs(t, err, saga.ErrUndoRequested)
+		assert.Empty(t, s.refunded, "the call is still in flight")
 		close(returns)
 		synctest.Wait()
 		_, err = other.Compensate(t.Context(), id, nil)

@@ -52,15 +52,35 @@ func TestManyWaitingSagas(t *testing.T) {
 		time.Sleep(1200 * time.Millisecond)
 		assert.Equal(t, 20, shipped())
 
-		// An earlier release has its own epochs, and posts no notices.
-		_, err := f.db.Exec("INSERT INTO qiao_saga_node VALUES ('earlier', 1, ?)", time.Now().Add(10*time.Second).UnixMilli())
-		require.NoError(t, err)
+		// Without its notice, a signal waits for the poll, which reads 100 sagas each second.
 		for _, id := range ids[20:40] {
 			require.NoError(t, sender.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{}))
 		}
-		_, err = f.db.Exec("DELETE FROM qiao_saga_owner WHERE node = '(signal)'")
+		_, err := f.db.Exec("DELETE FROM qiao_saga_owner WHERE node = '(signal)'")
 		require.NoError(t, err)
-		time.Sleep(1200 * time.Millisecond)
+		time.Sleep(20 * time.Second) // the rest of one pass, and a whole pass
 		assert.Equal(t, 40, shipped())
+	})
+}
+
+func TestAnOutdatedNodeIsReportedWhileItLives(t *testing.T) {
+	const warning = "a node of an unsupported version"
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.open("a"), f.open("b")
+		b.startWaiting()
+		synctest.Wait()
+		require.NoError(t, b.Close(t.Context())) // The placeholder of a released saga has the epoch 1 too.
+		elapse(time.Minute)
+		require.Zero(t, a.logged.count(warning))
+
+		_, err := f.db.Exec("INSERT INTO qiao_saga_node VALUES ('orders-7', 1, ?)", time.Now().Add(10*time.Second).UnixMilli())
+		require.NoError(t, err)
+		elapse(11 * time.Second)
+		warnings := a.logged.count(warning)
+		assert.Positive(t, warnings)
+		assert.Positive(t, a.logged.count("orders-7"))
+		elapse(5 * time.Minute)
+		assert.Equal(t, warnings, a.logged.count(warning), "its lease has expired")
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -120,10 +121,14 @@ func TestTimesThatArePast(t *testing.T) {
 			return "", errors.New("want ErrNoSignal")
 		}
 		g := c.Group() // a deadline in the distant future must not disturb the other timers
-		g.Go(func(c *saga.Context) error { _, err := saga.Await[string](c, "far", 1<<63-1); return err })
+		g.Go(func(c *saga.Context) error {
+			_, err := saga.Await[string](c, "far", math.MaxInt64-time.Hour)
+			return err
+		})
 		g.Go(func(c *saga.Context) error { c.Sleep(time.Millisecond); return nil })
 		return "done", g.Wait()
 	})
+	flow.Timeout = math.MaxInt64
 	require.NoError(t, e.Register(t.Context(), flow))
 	s, err := flow.Start(t.Context(), e, "", saga.StartOptions{})
 	require.NoError(t, err)

@@ -103,7 +103,7 @@ func TestARequestToUndoOutlivesItsReplicas(t *testing.T) {
 			synctest.Wait()
 			a.kill()
 			_, err := b.Compensate(t.Context(), id, nil)
-			assert.ErrorIs(t, err, saga.ErrRunning)
+			assert.NotErrorIs(t, err, saga.ErrRunning)
 			assert.ErrorIs(t, err, saga.ErrUndoRequested)
 			b.kill()
 			mustRecover(t, f.open("c").Engine, 1)
@@ -147,7 +147,7 @@ func TestNoRequestIsAcceptedForAnEarlierRelease(t *testing.T) {
 	})
 }
 
-// A saga can succeed despite a stored undo request, if an earlier release has taken it over. An explicit request must
+// A saga can succeed despite a stored undo request, if Java's engine has taken it over. An explicit request must
 // then still undo the saga, but a timeout must not.
 func TestARequestWhoseSagaHasSucceeded(t *testing.T) {
 	for kind, want := range map[string][]string{"(undo)": {"charge", "ship", "recall", "refund 70"}, "(timeout)": {"charge", "ship"}} {

@@ -37,13 +37,13 @@ type sagaShop struct {
 	undoBegan, undoMayEnd chan struct{}
 }
 
-func openSagaShop(t *testing.T, driver, dsn string, preset int) *sagaShop {
+func openSagaShop(t *testing.T, driver, dsn string) *sagaShop {
 	db, err := (&sagaDatabase{driver: driver, dsn: dsn}).open()
 	require.NoError(t, err)
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Node: "shop"})
 	require.NoError(t, err)
-	engine, err := saga.Open(t.Context(), saga.Config{Store: store, Preset: preset, Logger: slog.New(slog.DiscardHandler)})
+	engine, err := saga.Open(t.Context(), saga.Config{Store: store, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, errors.Join(engine.Close(context.Background()), store.Close(), db.Close())) })
 	s := &sagaShop{t: t, driver: driver, dsn: dsn, db: db, engine: engine, undoBegan: make(chan struct{}, 100), undoMayEnd: make(chan struct{})}
@@ -126,17 +126,17 @@ func (s *sagaShop) listedIDs(flags ...string) (ids []string) {
 	return ids
 }
 
-func onEachSagaDatabase(t *testing.T, preset int, test func(*testing.T, *sagaShop)) {
+func onEachSagaDatabase(t *testing.T, test func(*testing.T, *sagaShop)) {
 	testenv.Together(t, map[string]func(*testing.T){
-		"MariaDB":    func(t *testing.T) { test(t, openSagaShop(t, "mysql", testenv.MariaDB(t), preset)) },
-		"PostgreSQL": func(t *testing.T) { test(t, openSagaShop(t, "pgx", testenv.PostgreSQL(t), preset)) },
-		"SQLite":     func(t *testing.T) { test(t, openSagaShop(t, "sqlite", filepath.Join(t.TempDir(), "saga.db"), preset)) },
+		"MariaDB":    func(t *testing.T) { test(t, openSagaShop(t, "mysql", testenv.MariaDB(t))) },
+		"PostgreSQL": func(t *testing.T) { test(t, openSagaShop(t, "pgx", testenv.PostgreSQL(t))) },
+		"SQLite":     func(t *testing.T) { test(t, openSagaShop(t, "sqlite", filepath.Join(t.TempDir(), "saga.db"))) },
 	})
 }
 
 func TestSagaList(t *testing.T) {
 	t.Parallel()
-	onEachSagaDatabase(t, 0, func(t *testing.T, s *sagaShop) {
+	onEachSagaDatabase(t, func(t *testing.T, s *sagaShop) {
 		ctx := t.Context()
 		assert.Equal(t, "no saga matches\n", s.output("list"))
 		assert.JSONEq(t, `{"sagas": [], "more": false, "earlySignals": []}`, s.output("list", "--unread-signals", "--json"))
@@ -187,7 +187,7 @@ func TestSagaList(t *testing.T) {
 
 func TestSagaListShowsUncoveredSignals(t *testing.T) {
 	t.Parallel()
-	onEachSagaDatabase(t, 0, func(t *testing.T, s *sagaShop) {
+	onEachSagaDatabase(t, func(t *testing.T, s *sagaShop) {
 		s.awaitEnd(s.start("unpaid", "undone"))
 		id := s.start("underpaid", "rejects")
 		require.NoError(t, s.engine.Signal(t.Context(), id, "paid", 70, saga.SignalOptions{}))
@@ -199,7 +199,7 @@ func TestSagaListShowsUncoveredSignals(t *testing.T) {
 
 func TestSagaStop(t *testing.T) {
 	t.Parallel()
-	onEachSagaDatabase(t, 2, func(t *testing.T, s *sagaShop) {
+	onEachSagaDatabase(t, func(t *testing.T, s *sagaShop) {
 		id := s.awaitEnd(s.start("order-1", "undo-failed"))
 		assert.Contains(t, s.output("list"), "retrying; undo failed")
 		assert.Equal(t, "saga "+id+": its retries are stopped; its state is undo-failed\n", s.output("stop", id))

@@ -43,13 +43,8 @@ func withFraction(v any) (any, bool) {
 //
 // The second attempt decodes into a zero value, which replaces the previous content of into. If it fails too, Unmarshal
 // returns the original error of encoding/json.
-func Unmarshal(data []byte, into any) error { return unmarshal(data, into, decode) }
-
-// UnmarshalFloats is like [Unmarshal], but decodes each number in an any as a float64, as encoding/json does.
-func UnmarshalFloats(data []byte, into any) error { return unmarshal(data, into, json.Unmarshal) }
-
-func unmarshal(data []byte, into any, decodeFunc func([]byte, any) error) error {
-	err := decodeFunc(data, into)
+func Unmarshal(data []byte, into any) error {
+	err := decode(data, into)
 	if err == nil {
 		return nil
 	}
@@ -68,7 +63,7 @@ func unmarshal(data []byte, into any, decodeFunc func([]byte, any) error) error 
 		return err
 	}
 	fresh := reflect.New(target.Type())
-	if decodeFunc(fitted, fresh.Interface()) != nil {
+	if decode(fitted, fresh.Interface()) != nil {
 		return err
 	}
 	target.Set(fresh.Elem())

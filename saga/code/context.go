@@ -111,7 +111,7 @@ func decodeResult[T any](c *Context, r *machine.Row) (T, error) {
 	if r.Failure != nil {
 		return v, &StepError{Name: r.Name, failure: r.Failure, names: c.co.run.ErrorNames}
 	}
-	if err := c.co.run.Unmarshal([]byte(history.Value(r)), &v); err != nil {
+	if err := exactjson.Unmarshal([]byte(history.Value(r)), &v); err != nil {
 		return v, fmt.Errorf("%s: its result: %w", r.Name, err)
 	}
 	return v, nil
@@ -212,7 +212,7 @@ func runStep[T any](c *Context, name string, retry *retryState, do func(ctx cont
 		cmd.undo = func(ctx context.Context) error {
 			var v T
 			if cmd.row.Status == machine.Succeeded {
-				if err := run.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
+				if err := exactjson.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
 					return fmt.Errorf("the result that is to be undone: %w", err)
 				}
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/qiao-tx/qiao/saga/driver"
 )
@@ -15,24 +14,21 @@ const pollChunk = 100
 
 // signalPoller polls the log for signals that other processes have sent to this engine's waiting sagas.
 //
-// It is a fallback. A sender normally also stores a notice: a short entry in the log
-// that the saga's node reads, and that makes it wake the saga. But earlier releases
-// store none. While every signal is known to have a notice, the poller reads only
-// one chunk of the waiting instances in each round, so its cost does not grow with
-// their number. Otherwise it reads all of them.
+// A sender also stores a notice: a short entry in the log that the saga's node reads, and that makes it wake the saga.
+// The poller finds the signals whose notice was missed. It reads one chunk of the waiting instances in each round, so
+// its cost does not grow with their number. It reads all of them if the store has no notices, or if notices may have
+// expired unread.
 type signalPoller struct {
 	e *Engine
 	// queue lists the instances that the current chunk-by-chunk pass has not read yet.
 	queue []string
-	// checkedUntil is the time up to which every signal is known to have been found, or to have a notice.
-	checkedUntil time.Time
 	// fullPassPending is true if a read of all instances has failed, and must be repeated in the next round.
 	fullPassPending bool
 }
 
 // watchSignals starts a signalPoller, which runs until the engine closes.
 func (e *Engine) watchSignals(ctx context.Context) {
-	p := &signalPoller{e: e, checkedUntil: time.Now()}
+	p := &signalPoller{e: e}
 	e.Every(ctx, driver.PollInterval, func(ctx context.Context) bool {
 		_ = e.Poll(ctx, "signals from other processes", func() error { return p.poll(ctx) }) // Poll logs the error.
 		return true
@@ -40,18 +36,9 @@ func (e *Engine) watchSignals(ctx context.Context) {
 }
 
 func (p *signalPoller) poll(ctx context.Context) error {
-	began := time.Now()
-	if p.fullPassPending || p.e.countWaiting() <= pollChunk {
-		return p.readAll(ctx, began)
+	if p.fullPassPending || p.e.countWaiting() <= pollChunk || p.e.MayHaveMissedSignals() {
+		return p.readAll(ctx)
 	}
-	noticed, err := p.e.SignalsAreNoticed(ctx, p.checkedUntil)
-	if err != nil {
-		return err
-	}
-	if !noticed {
-		return p.readAll(ctx, began)
-	}
-	p.checkedUntil = began
 	if len(p.queue) == 0 {
 		p.queue = p.e.listWaiting()
 	}
@@ -60,7 +47,7 @@ func (p *signalPoller) poll(ctx context.Context) error {
 	return p.read(ctx, chunk)
 }
 
-func (p *signalPoller) readAll(ctx context.Context, began time.Time) error {
+func (p *signalPoller) readAll(ctx context.Context) error {
 	p.fullPassPending = true
 	for ids := range slices.Chunk(p.e.listWaiting(), pollChunk) {
 		if err := p.read(ctx, ids); err != nil {
@@ -68,7 +55,6 @@ func (p *signalPoller) readAll(ctx context.Context, began time.Time) error {
 		}
 	}
 	p.fullPassPending = false
-	p.checkedUntil = began
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -39,8 +40,8 @@ type run struct {
 	// timeout is the timeout of the outermost saga.
 	timeout time.Duration
 	// held is the last result if it has not been written to the log yet, and
-	// otherwise nil. Under preset 2, a result is written together with the next
-	// command, to save a write. flush writes it alone.
+	// otherwise nil. A result is written together with the next command, to save a
+	// write. flush writes it alone.
 	held *heldResult
 	// endedBefore is true if an earlier run has already ended the saga with a failed compensation.
 	endedBefore bool
@@ -200,7 +201,7 @@ func (r *run) play(ctx, callCtx context.Context) (*coroutine, error) {
 	}
 	main := r.spawn(nil /* group */, "" /* path */, func(c *Context) (err error) {
 		v := reflect.New(r.program.Input).Interface()
-		if err := r.Unmarshal([]byte(in), v); err != nil {
+		if err := exactjson.Unmarshal([]byte(in), v); err != nil {
 			return fmt.Errorf("the input of %s: %w", r.program.Name, err)
 		}
 		r.out, err = r.program.Run(c, v)
@@ -455,8 +456,7 @@ func (r *run) launch(ctx context.Context, cmd *command) {
 	})
 }
 
-// record adds the outcome of a command to the history and to the log. Under preset 2, the write may be deferred (see
-// hold).
+// record adds the outcome of a command to the history and to the log. The write may be deferred (see hold).
 func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal

@@ -38,7 +38,7 @@ import (
 // such members are listed with the value. A signal is encoded by its sender, and may never have matched the receiver's
 // type, so a wait logs the fields that it reads.
 
-// Keys in the input and output of a row. Earlier releases neither write nor read them.
+// Keys in the input and output of a row. A stored row may lack them.
 const (
 	// keyFields holds the field names of a wait's payload type (see fieldsOf). The row's input has the names from when
 	// the wait began, and its output has the names from when the signal was delivered.
@@ -101,7 +101,7 @@ func mapEntry[T any](params any, key string) (T, bool) {
 func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, err error) {
 	err = e.Protect(id, "decoding "+t.String(), func() error {
 		v := reflect.New(t).Interface()
-		if err := e.Unmarshal([]byte(text), v); err != nil {
+		if err := exactjson.Unmarshal([]byte(text), v); err != nil {
 			return err
 		}
 		d = exactjson.Diff([]byte(text), v)
@@ -283,7 +283,7 @@ func unreadMembers(d exactjson.Difference) string {
 // Result decodes the result of a saga that has succeeded.
 func (e *Engine) Result(s *driver.Saga, into any) error {
 	text, _ := s.Variables[codeOut].(string)
-	if err := e.Unmarshal([]byte(text), into); err != nil {
+	if err := exactjson.Unmarshal([]byte(text), into); err != nil {
 		return fmt.Errorf("saga %s: its result: %w", s.ID, err)
 	}
 	if d := exactjson.Diff([]byte(text), into); d.LooksRenamed() {

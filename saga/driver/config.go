@@ -55,12 +55,6 @@ type Config struct {
 	ErrorNames map[string]error
 	// Logger receives the errors and warnings that cannot be returned to a caller. The default is slog.Default().
 	Logger *slog.Logger
-	// FloatNumbers makes the engine decode every JSON number into an any as a float64, as encoding/json does. That
-	// loses digits beyond 2^53. By default an integer is decoded as an int64. The setting does not change the types of
-	// a state machine's variables.
-	FloatNumbers bool
-	// Preset has no effect.
-	Preset int
 }
 
 func (c *Config) applyDefaults() error {

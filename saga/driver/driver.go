@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/internal/pause"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -244,14 +243,6 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 
 // maxRound is the timeout for one round of background work. It keeps a dead connection from blocking that work forever.
 const maxRound = 5 * time.Minute
-
-// Unmarshal decodes JSON for application code. Config.FloatNumbers determines how numbers are decoded.
-func (d *Driver) Unmarshal(data []byte, into any) error {
-	if d.FloatNumbers {
-		return exactjson.UnmarshalFloats(data, into)
-	}
-	return exactjson.Unmarshal(data, into)
-}
 
 // Definition returns the definition with the given id, from the cache or else from the log.
 func (d *Driver) Definition(ctx context.Context, id string) (sagalog.Definition, error) {

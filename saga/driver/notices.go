@@ -45,10 +45,6 @@ type Engines interface {
 	Undo(ctx context.Context, request machine.Notice) error
 	// Wake makes an instance read its signals. It reports whether the instance is waiting for a signal in this process.
 	Wake(id string) bool
-}
-
-// FollowUps is an optional extension of Engines, for the work that can remain after a saga has ended.
-type FollowUps interface {
 	// RetryUndo repeats the failed compensation of a saga, unless its instance has changed since log was read.
 	RetryUndo(ctx context.Context, log *machine.Log) error
 	// CheckSignals passes the unread signals of an ended saga to the application, and then removes the notice.
@@ -66,7 +62,6 @@ func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 	own := &ownNotices{d: d, engines: engines, lastRead: time.Now()}
 	d.Every(ctx, PollInterval, own.poll)
 	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now(), retrySlots: make(chan struct{}, d.Parallel)}
-	overdue.followUps, _ = engines.(FollowUps)
 	d.Every(ctx, reconcileInterval, overdue.reconcile)
 }
 
@@ -81,14 +76,37 @@ func (d *Driver) SignalNotice(id string) []machine.Notice {
 	return []machine.Notice{{Kind: machine.Signalled, Instance: id, Tag: tag}}
 }
 
-// SignalsAreNoticed reports whether every signal sent since the given time came with a notice that this node could
-// read. If not, the caller must poll the log for the signals themselves. That happens if a node of an earlier release,
-// which writes no notices, was alive, or if notices may have expired unread.
-func (d *Driver) SignalsAreNoticed(ctx context.Context, since time.Time) (bool, error) {
-	if d.noticeBoard == nil || d.noticesMissed.Swap(false) {
-		return false, nil
+// MayHaveMissedSignals reports whether a signal may have been stored since the previous call without waking its saga.
+// That happens if the store has no notices, or if notices may have expired unread. The caller must then poll the log for
+// the signals themselves.
+func (d *Driver) MayHaveMissedSignals() bool {
+	return d.noticeBoard == nil || d.noticesMissed.Swap(false)
+}
+
+// nodeLister is a Store that knows the nodes that share it. sagalog.SQL implements it.
+type nodeLister interface {
+	OutdatedNodes(ctx context.Context) ([]string, error)
+}
+
+// reportOutdatedNodes logs a warning while a node that knows no notices is alive. The signals that such a node sends
+// wake no saga, and wait until the poll of the waiting sagas finds them.
+func (d *Driver) reportOutdatedNodes(ctx context.Context) error {
+	const task = "outdated nodes"
+	store, ok := d.Store.(nodeLister)
+	if !ok {
+		return nil
 	}
-	return d.noticeBoard.AllPostNotices(ctx, since)
+	nodes, err := store.OutdatedNodes(ctx)
+	if err != nil {
+		return err
+	}
+	if len(nodes) == 0 {
+		d.failures.takeovers.Done(ctx, d.Application, task)
+		return nil
+	}
+	d.failures.takeovers.Failed(ctx, d.Application, task, "saga: a node of an unsupported version of Qiao uses this log; "+
+		"its signals arrive late, and its running sagas cannot be undone from other nodes", "nodes", nodes, "remedy", "stop or upgrade these nodes")
+	return nil
 }
 
 func (d *Driver) runsNoSagas() bool {
@@ -157,8 +175,6 @@ func (o *ownNotices) read(ctx context.Context) error {
 type overdueNotices struct {
 	d       *Driver
 	engines Engines
-	// followUps is engines if it implements FollowUps, and nil otherwise.
-	followUps FollowUps
 	// firstSeen maps each notice of the previous round to the time when it was first read.
 	firstSeen map[machine.Notice]time.Time
 	// lastForgotten is when forgetFinished last ran.
@@ -173,6 +189,9 @@ func (o *overdueNotices) reconcile(ctx context.Context) bool {
 	err := o.d.Poll(ctx, "overdue notices", func() (err error) {
 		reports, err = o.handleOverdue(ctx)
 		if err != nil {
+			return err
+		}
+		if err := o.d.reportOutdatedNodes(ctx); err != nil {
 			return err
 		}
 		if time.Since(o.lastForgotten) < forgetInterval {
@@ -205,8 +224,8 @@ func (o *overdueNotices) handleOverdue(ctx context.Context) (reports []endReport
 			// The saga is gone, or was restarted and will write a new notice when it ends again.
 			obsolete = append(obsolete, n)
 		case n.Kind == machine.CheckSignals:
-			if o.followUps != nil && !i.Live && o.engines.CanRun(ctx, i.MachineID) {
-				o.followUps.CheckSignals(ctx, i, n)
+			if !i.Live && o.engines.CanRun(ctx, i.MachineID) {
+				o.engines.CheckSignals(ctx, i, n)
 			}
 		case n.Kind == machine.RetryUndo:
 			retries = append(retries, n)

@@ -93,9 +93,6 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 // process can run the saga. If too many attempts are in progress, it leaves the saga to a later round.
 func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	d := o.d
-	if o.followUps == nil {
-		return
-	}
 	if i.Live || time.Since(i.Ended) < firstRetryDelay {
 		return // The saga is running, or has only just ended.
 	}
@@ -123,7 +120,7 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 		case !worthRetrying: // The compensation has succeeded meanwhile, or has stopped at a state that has no compensation.
 			d.RemoveLater(notice)
 		case !time.Now().Before(due):
-			d.trackUndo(ctx, i, o.followUps.RetryUndo(ctx, log))
+			d.trackUndo(ctx, i, o.engines.RetryUndo(ctx, log))
 		}
 	})
 }

@@ -25,8 +25,8 @@ import (
 
 // The value of an epoch also advertises the process's capabilities to other nodes.
 // It is a multiple of epochStep if the process posts and reads notices, which are
-// requests in the log such as "undo this saga". Qiao releases up to 0.4.0 do not,
-// and increment their epochs by one. The epoch is a multiple of adoptingStep if the
+// requests in the log such as "undo this saga". A live node with any other epoch is
+// unsupported (see OutdatedNodes). The epoch is a multiple of adoptingStep if the
 // process also adopts sagas, that is, takes over the sagas of dead nodes. Such a
 // process will also claim its share of the sagas that other nodes have given up
 // (released).

@@ -15,7 +15,7 @@ import (
 // stored as a row of qiao_saga_owner: the column node holds the notice's kind, and machine_inst_id holds
 // "instance#tag".
 //
-// This layout needs no new table, index or privilege. Earlier Qiao releases ignore these rows, because they refer to
+// This layout needs no new table, index or privilege. The queries for owners skip these rows, because they refer to
 // neither an existing node nor an existing instance.
 
 // maxNoticeKeyLength is the length of qiao_saga_owner.machine_inst_id.
@@ -112,16 +112,15 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 	return err == nil, err
 }
 
-// AllPostNotices implements NoticeBoard. It reports whether every node that has been
-// alive since the given time supports notices. A node of an older release does not,
-// and has an epoch that is not a multiple of epochStep.
-func (s *SQL) AllPostNotices(ctx context.Context, since time.Time) (bool, error) {
-	olderNodes, err := s.queryStrings(ctx, fmt.Sprintf("SELECT node FROM qiao_saga_node WHERE alive_until >= ? AND epoch %% %d <> 0 AND node NOT%s",
-		epochStep, likePlaceholder), since.UnixMilli())
+// OutdatedNodes lists the live nodes that run a version of Qiao without notices, which cannot share a log with this
+// version. Their epochs are not multiples of epochStep.
+func (s *SQL) OutdatedNodes(ctx context.Context) ([]string, error) {
+	nodes, err := s.queryStrings(ctx, fmt.Sprintf("SELECT node FROM qiao_saga_node WHERE alive_until >= ? AND epoch %% %d <> 0 AND node NOT%s",
+		epochStep, likePlaceholder), time.Now().UnixMilli())
 	if err != nil {
-		return false, fmt.Errorf("saga log: read nodes: %w", err)
+		return nil, fmt.Errorf("saga log: read nodes: %w", err)
 	}
-	return len(olderNodes) == 0, nil
+	return nodes, nil
 }
 
 // Instances implements NoticeBoard.

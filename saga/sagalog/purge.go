@@ -236,7 +236,7 @@ func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (n
 }
 
 // nodeGrace is the minimum time for which a node's row is kept after its last heartbeat. The node may only be
-// disconnected, and processes of earlier Qiao releases cannot rejoin without their row.
+// disconnected, and the deletion of its row would fence it off.
 const nodeGrace = 24 * time.Hour
 
 // purgeNodes deletes the nodes that own no saga and have sent no heartbeat since the given time, nor within nodeGrace.

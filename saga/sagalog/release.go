@@ -17,12 +17,11 @@ import (
 // owner row in qiao_saga_owner that names its node. A node releases an instance when
 // it gives the instance up for other nodes to run, for example at shutdown. The
 // instance's owner is then a placeholder: a row in qiao_saga_node with an expired
-// lease. So earlier Qiao versions take over the instance just as they take over the
-// instances of a dead node. Each node has its own placeholder, which lets it find
-// its released instances after a restart.
+// lease. Each node has its own placeholder, which lets it find its released
+// instances after a restart.
 //
-// Other nodes claim released instances by updating their owner rows (see claim.go). Forward, Compensate and earlier
-// Qiao releases take a released instance by writing a Batch.Restart instead.
+// Other nodes claim released instances by updating their owner rows (see claim.go). Forward and Compensate take a
+// released instance by writing a Batch.Restart instead.
 const (
 	placeholderPrefix = "(released) "
 	likePlaceholder   = " LIKE '" + placeholderPrefix + "%'"

@@ -179,9 +179,6 @@ type NoticeBoard interface {
 	// nothing if the engine that runs the instance does not read notices. It returns ErrTaken if the instance was
 	// restarted since the caller read it.
 	RequestUndo(ctx context.Context, i *machine.Instance, request machine.Notice) (bool, error)
-	// AllPostNotices reports whether all nodes that have been alive since the given time post notices. Nodes that run
-	// an earlier Qiao release do not.
-	AllPostNotices(ctx context.Context, since time.Time) (bool, error)
 	// Instances reads the given instances, without their parameters and rows. It skips the ids that do not exist.
 	Instances(ctx context.Context, ids []string) ([]*machine.Instance, error)
 	// Backlog counts the work that is waiting for an engine.

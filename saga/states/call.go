@@ -202,7 +202,7 @@ func (t *runner) invoke(ctx context.Context, r driver.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.invoke(ctx, r.Input, t.Unmarshal)
+	return f.invoke(ctx, r.Input)
 }
 
 // runScript runs the script of a ScriptTask. As in Seata, the script's variables are the keys of the first Input element.

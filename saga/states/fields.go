@@ -55,7 +55,7 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	i.StartParams = map[string]any{}
 	maps.Copy(i.StartParams, originalParams)
 	if passesAllVariables(m) {
-		// Java engines and the first Qiao releases would treat the record as a variable and pass it to the service,
+		// Java engines would treat the record as a variable and pass it to the service,
 		// unless its value is null. So put the record into the parameter's name.
 		text, _ := json.Marshal(fields) // a map of strings always encodes
 		i.StartParams[machine.VarFields+string(text)] = nil
@@ -154,7 +154,7 @@ func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Differe
 	}
 	err = e.Protect(id, "decoding "+t.String(), func() error {
 		return assign(reflect.New(t).Elem(), value, func(text []byte, into any) error {
-			if err := e.Unmarshal(text, into); err != nil {
+			if err := exactjson.Unmarshal(text, into); err != nil {
 				return err
 			}
 			d = exactjson.Diff(text, into)

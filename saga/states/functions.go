@@ -69,7 +69,7 @@ func newFunction(fn any) (*function, error) {
 
 // invoke converts input to the parameter types, and calls the function. A missing or null argument becomes the zero
 // value.
-func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byte, any) error) (any, error) {
+func (f *function) invoke(ctx context.Context, input []any) (any, error) {
 	var args []reflect.Value
 	if f.takesContext {
 		args = append(args, reflect.ValueOf(ctx))
@@ -77,7 +77,7 @@ func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byt
 	for i, t := range f.paramTypes {
 		v := reflect.New(t).Elem()
 		if i < len(input) && input[i] != nil {
-			if err := assign(v, input[i], unmarshal); err != nil {
+			if err := assign(v, input[i], exactjson.Unmarshal); err != nil {
 				return nil, &driver.Exception{Class: "java.lang.IllegalArgumentException",
 					Message: fmt.Sprintf("argument %d: %v", i+1, err), Cause: err}
 			}

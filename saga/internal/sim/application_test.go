@@ -162,7 +162,7 @@ func (p *process) install(ctx context.Context) error {
 		}
 		flow := saga.Code(name, version, p.play)
 		flow.Timeout = plan.flowTimeouts[n]
-		if plan.preset2 {
+		if plan.handlesUnread {
 			flow.OnUnreadSignal = p.handleUnread
 			for n := range maxSignals {
 				flow.HandBack = append(flow.HandBack, fmt.Sprint("signal", n+1))

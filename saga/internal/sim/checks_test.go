@@ -38,21 +38,21 @@ func (w *world) pendingWork() string {
 		if !ended && !waits {
 			return fmt.Sprintf("%s is %v in the log, and %v at the coordinator", o.key, i, t.status)
 		}
-		if ended && w.plan.preset2 && w.missingFollowUp(o) != "" {
+		if ended && w.missingFollowUp(o) != "" {
 			return fmt.Sprintf("%s has ended, and has %s", o.key, w.missingFollowUp(o))
 		}
 	}
 	return ""
 }
 
-// missingFollowUp describes a lost signal, or a step in doubt that was not undone, of an ended saga in code. Preset 2
-// allows neither. It returns "" if there is none.
+// missingFollowUp describes a lost signal, or a step in doubt that was not undone, of an ended saga in code. It returns
+// "" if there is none. Signals count only if the flows have a handler for unread signals.
 func (w *world) missingFollowUp(o *order) string {
 	if o.script == nil {
 		return ""
 	}
 	for _, s := range o.signals {
-		if fault := o.signalFault(s); fault != "" {
+		if fault := o.signalFault(s); fault != "" && w.plan.handlesUnread {
 			return fault + " " + s.name
 		}
 	}
@@ -181,7 +181,7 @@ func (w *world) checkAlarms() {
 		failing = w.coordinator.Stats().Failing
 		excused = 0
 		for _, o := range w.orders {
-			// A coordinator with short timeouts stands for Seata's or an earlier release's. Those do not count failing
+			// A coordinator with short timeouts stands for Seata's, which does not count failing
 			// transactions, so their retried rollbacks are excused.
 			if o.root != nil && (o.needsOperator() || w.plan.shortTimeouts && isRetriedRollback(w.transaction(o.id).status)) {
 				excused++

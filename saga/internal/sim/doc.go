@@ -42,9 +42,10 @@
 //   - The log, the coordinator, its history and the services agree on how each saga has ended.
 //   - No step begins after a rollback was accepted, and any replica accepts a rollback.
 //   - No saga gives up before its deadline without a cause, no timer fires early, and no signal is lost.
-//   - One third of the worlds use preset 2. There, every acknowledged signal is delivered or handled as unread. If its
-//     saga is undone, a delivered signal is either covered by a later step's undo or handed back, but not both. A
-//     failed step whose error the function has ignored is undone.
+//   - A failed step whose error the function has ignored is undone.
+//   - Two thirds of the worlds have a handler for unread signals. There, every acknowledged signal is delivered or
+//     handled as unread. If its saga is undone, a delivered signal is either covered by a later step's undo or handed
+//     back, but not both.
 //   - A call is in the log before it is made, and only a saga's owner logs its steps.
 //   - After every commit, each running top-level saga has a row in qiao_saga_owner ("no owner").
 //   - Once the faults stop, that row soon names a live replica that runs the saga ("abandoned saga"). The crowded

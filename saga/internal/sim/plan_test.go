@@ -19,7 +19,7 @@ type plan struct {
 	machineTimeout time.Duration
 	machines       []stateMachine
 	noBranches     bool
-	// shortTimeouts limits the coordinator's timeouts to 24.8 days, as in Seata and in earlier releases.
+	// shortTimeouts limits the coordinator's timeouts to 24.8 days, as in Seata.
 	shortTimeouts bool
 	// retryMax is the coordinator's longest back-off; zero is the default.
 	retryMax time.Duration
@@ -30,8 +30,8 @@ type plan struct {
 	// awaitsOwners makes the world wait after the faults until every saga is run by its owner. Other worlds leap to the
 	// next timer at once, which may find a saga in the middle of a takeover.
 	awaitsOwners bool
-	// preset2 gives the engines preset 2 and a handler for unread signals, and makes some steps retried or optional.
-	preset2 bool
+	// handlesUnread gives the flows a handler for unread signals.
+	handlesUnread bool
 }
 
 func (w *world) drawPlan(seed uint64) {
@@ -47,7 +47,7 @@ func (w *world) drawPlan(seed uint64) {
 		sticky:         w.chance(0.3),
 		lostAnswers:    pick(s, 0, 0, 0.005, 0.03),
 		awaitsOwners:   isCrowded(seed) || seed%4 == 3,
-		preset2:        seed%3 == 2,
+		handlesUnread:  seed%3 != 0,
 	}
 	if w.plan.machines[0].name == "trip" {
 		w.plan.machines = append(w.plan.machines, flight)
@@ -179,7 +179,7 @@ func (w *world) drawActions(o *order, n, depth int, outermost bool) (actions []a
 			a = o.newStep()
 		}
 		actions = append(actions, a)
-		if w.plan.preset2 && w.chance(0.6) {
+		if w.chance(0.6) {
 			a = o.newStep()
 			a.Optional = true
 			a.Retried = w.chance(0.5)

@@ -153,11 +153,9 @@ func (p *process) serve(db *sql.DB) error {
 	}
 	defer func() { _ = store.Close() }()
 	cfg := saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger, Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches}
-	if w.plan.preset2 {
-		// If a replica dies while it undoes a step in doubt, the next attempt waits this long. That wait must fit into
-		// settleTimeout.
-		cfg.InvokeTimeout = time.Minute
-	}
+	// If a replica dies while it undoes a step in doubt, the next attempt waits this long. That wait must fit into
+	// settleTimeout.
+	cfg.InvokeTimeout = time.Minute
 	p.engine, err = saga.Open(ctx, cfg)
 	if err != nil {
 		return err
