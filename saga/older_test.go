@@ -19,20 +19,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestLogOfAnOlderVersion continues the sagas that an older version was running when it was killed. Finished steps must
-// not be called again, and their results must be unchanged.
-func TestLogOfAnOlderVersion(t *testing.T) {
+// openStoredLog opens a log from testdata as n1, the node that has written it.
+func openStoredLog(t *testing.T, name string) (*sql.DB, *sagalog.SQL) {
 	db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
-	log, err := os.ReadFile("testdata/interrupted.sql")
+	log, err := os.ReadFile(filepath.Join("testdata", name))
 	require.NoError(t, err)
 	_, err = db.ExecContext(t.Context(), string(log))
 	require.NoError(t, err)
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Node: "n1", Location: time.UTC})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
+	return db, store
+}
 
+// TestLogOfAnOlderVersion continues the sagas that an older version was running when it was killed. Finished steps must
+// not be called again, and their results must be unchanged.
+func TestLogOfAnOlderVersion(t *testing.T) {
+	db, store := openStoredLog(t, "interrupted.sql")
 	e := openEngine(t, saga.Config{Store: store, Logger: quiet()})
 	var mu sync.Mutex
 	var calls []string
@@ -105,6 +110,82 @@ func assertChangesOfTripAreFound(t *testing.T, db *sql.DB) {
 	assert.ErrorContains(t, err, `step "hotel" at 1 had an undo`)
 	assert.ErrorContains(t, err, `signal "go" at 3 cannot be read as int`)
 	assert.ErrorIs(t, err, saga.ErrNoService)
+}
+
+// By default, the release left steps in doubt in place, did not retry a failed undo, and accepted a wait that is longer than
+// the saga's timeout.
+func TestSagasThatTheReleaseLeftUnsettledFinish(t *testing.T) {
+	const century = 100 * 365 * 24 * time.Hour // keeps the stored waits from expiring
+	type outcome struct {
+		status string
+		calls  []string
+	}
+	for name, test := range map[string]struct {
+		timeout  time.Duration
+		charging outcome // of the saga that has not reached its wait
+	}{
+		"the same timeout": {charging: outcome{"FA/SU", []string{"charge", "refund", "release"}}},
+		"a longer timeout": {timeout: 2 * century, charging: outcome{"SU/", []string{"charge", "ship"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, store := openStoredLog(t, "unsettled.sql")
+			e := openEngine(t, saga.Config{Store: store, Logger: quiet()})
+			var mu sync.Mutex
+			calls := map[string][]string{}
+			flow := saga.Code("order", "1", func(c *saga.Context, key string) (string, error) {
+				call := func(name string) error {
+					mu.Lock()
+					defer mu.Unlock()
+					calls[key] = append(calls[key], name)
+					return nil
+				}
+				step := func(name, undo string) error {
+					_, err := saga.Step(c, name, func(context.Context) (string, error) { return name, call(name) },
+						func(context.Context, string) error { return call(undo) })
+					return err
+				}
+				if err := step("reserve", "release"); err != nil {
+					return "", err
+				}
+				if step("charge", "refund") != nil {
+					if err := step("invoice", "void"); err != nil {
+						return "", err
+					}
+				}
+				if _, err := saga.Await[bool](c, "packed", century); err != nil {
+					return "", err
+				}
+				return "shipped", step("ship", "recall")
+			})
+			flow.Timeout = test.timeout
+			require.NoError(t, e.Register(t.Context(), flow))
+			idOf := func(key string) string {
+				s, err := e.ByBusinessKey(t.Context(), key)
+				require.NoError(t, err)
+				return s.ID
+			}
+			for _, key := range []string{"waiting", "in doubt", "charging"} {
+				require.NoError(t, e.Signal(t.Context(), idOf(key), "packed", true, saga.SignalOptions{}))
+			}
+			mustRecover(t, e, 4)
+			_, err := e.Compensate(t.Context(), idOf("undo failed"), nil) // It has ended without a notice that asks for a retry.
+			require.NoError(t, err)
+
+			for key, want := range map[string]outcome{
+				"waiting":     {"SU/", []string{"ship"}},
+				"in doubt":    {"SU/", []string{"ship", "refund"}},
+				"charging":    test.charging,
+				"undoing":     {"FA/SU", []string{"release"}},
+				"undo failed": {"FA/SU", []string{"release"}},
+			} {
+				s, err := e.Wait(t.Context(), idOf(key))
+				require.NoError(t, err)
+				mu.Lock()
+				assert.Equal(t, want, outcome{string(s.Status) + "/" + string(s.Compensation), calls[key]}, key)
+				mu.Unlock()
+			}
+		})
+	}
 }
 
 // TestTimesThatArePast checks that a timer for a past time fires immediately. A wait for a signal whose deadline has
