@@ -255,7 +255,7 @@ func TestTheUndoLogAnswersForPartitionsAndSnapshots(t *testing.T) {
 	assert.Zero(t, w.number(t, "SELECT count(*) FROM account"))
 }
 
-func TestStepsIgnoreGlobalLocksOnRequest(t *testing.T) {
+func TestStepsIgnoreGlobalLocksOnlyOnRequest(t *testing.T) {
 	cfg := impatient("sqlite", testenv.SQLite(t))
 	w := newWorld(t, cfg)
 	row := w.newRow(t)
@@ -265,13 +265,13 @@ func TestStepsIgnoreGlobalLocksOnRequest(t *testing.T) {
 		return harmless(datasource.WithoutGlobalLocks(ctx), db)
 	}))
 
-	noPreset, err := client.Open(t.Context(), client.Config{ApplicationID: "old", Addresses: []string{w.coordinator.Address}})
+	lax, err := client.Open(t.Context(), client.Config{ApplicationID: "lax", Addresses: []string{w.coordinator.Address}, Without: client.StrictWrites})
 	require.NoError(t, err)
-	defer func() { assert.NoError(t, noPreset.Close(t.Context())) }()
-	db, err := datasource.Open(t.Context(), noPreset.RM(), cfg)
+	defer func() { assert.NoError(t, lax.Close(t.Context())) }()
+	db, err := datasource.Open(t.Context(), lax.RM(), cfg)
 	require.NoError(t, err)
 	defer db.Close()
-	require.NoError(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error { return harmless(ctx, db) }))
+	require.ErrorIs(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error { return harmless(ctx, db) }), tm.ErrLockConflict)
 }
 
 func TestRunInAStep(t *testing.T) {

@@ -90,7 +90,6 @@ func newWorld(t *testing.T, cfg qiao.DBConfig) *world {
 
 	openEngine := func(cfg saga.Config) *saga.Engine {
 		cfg.Store = sagalog.NewMemory()
-		cfg.Preset = 2
 		cfg.Logger = logger
 		engine, err := saga.Open(ctx, cfg)
 		require.NoError(t, err)

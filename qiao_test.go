@@ -147,6 +147,5 @@ func TestConnectRejectsInvalidArguments(t *testing.T) {
 	require.ErrorContains(t, err, "where the coordinator is")
 	_, err = qiao.Connect(t.Context(), "shop", "")
 	require.ErrorContains(t, err, "host:port")
-	_, err = qiao.ConnectWith(t.Context(), qiao.Config{Preset: 1})
-	require.ErrorContains(t, err, "use client.Open for preset 1")
+
 }

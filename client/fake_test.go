@@ -15,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -163,9 +164,10 @@ func (tc *fakeTC) succeed(r rpc.Request) answer {
 		tc.mu.Lock()
 		defer tc.mu.Unlock()
 		tc.begun++
-		return answer{message: &protocol.GlobalBeginResult{TxResult: ok, XID: xid.New(cmp.Or(tc.advertised, tc.address), tc.begun)}}
+		x := xid.New(cmp.Or(tc.advertised, tc.address), tc.begun)
+		return answer{message: &protocol.GlobalBeginResult{TxResult: ok, XID: x}, head: tc.verdict(ext.ParseBegin(r.Head).Checked)}
 	case *protocol.GlobalCommit:
-		return answer{message: &protocol.GlobalCommitResult{TxResult: ok, Status: protocol.StatusCommitted}}
+		return answer{message: &protocol.GlobalCommitResult{TxResult: ok, Status: protocol.StatusCommitted}, head: tc.verdict(ext.ParseCommit(r.Head).Checked)}
 	case *protocol.GlobalRollback:
 		return answer{message: &protocol.GlobalRollbackResult{TxResult: ok, Status: protocol.StatusRollbacked}}
 	case *protocol.GlobalStatusRequest:
@@ -179,6 +181,11 @@ func (tc *fakeTC) succeed(r rpc.Request) answer {
 	}
 	assert.Fail(tc.t, "unexpected request", "%T", r.Message)
 	return answer{}
+}
+
+// verdict returns the head map with which Qiao's node confirms that it checks a transaction.
+func (tc *fakeTC) verdict(checked bool) map[string]string {
+	return ext.Verdict{Compared: checked && !tc.java}.Head()
 }
 
 func (tc *fakeTC) extension() map[string]string {

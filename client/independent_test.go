@@ -34,11 +34,10 @@ func namedTC(t *testing.T, names ...string) *fakeTC {
 	return tc
 }
 
-// oneCoordinator returns a Config for preset 2 without the safeguards that a fakeTC does not support. It also returns
-// the client's log.
-func oneCoordinator() (client.Config, *syncbuf.Buffer) {
+// loggingConfig returns a default Config, and the log of its client.
+func loggingConfig() (client.Config, *syncbuf.Buffer) {
 	log := new(syncbuf.Buffer)
-	return client.Config{Without: ^client.OneCoordinator, Logger: slog.New(slog.NewTextHandler(log, nil))}, log
+	return client.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}, log
 }
 
 func runMany(t *testing.T, c *client.Client) {
@@ -50,17 +49,27 @@ func runMany(t *testing.T, c *client.Client) {
 
 func begins(tc *fakeTC) int { return len(requests[*protocol.GlobalBegin](tc)) }
 
-func TestIndependentCoordinatorsAreReported(t *testing.T) {
+// A transaction can begin before a slow node has identified its coordinator.
+func TestATransactionThatBeganOnIndependentCoordinatorsIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := namedTC(t, "a"), namedTC(t, "b")
-		cfg, log := oneCoordinator()
-		cfg.Preset = 1
-		cfg.Without = ^client.Safeguard(0)
+		for _, tc := range []*fakeTC{a, b} {
+			identify := tc.script
+			tc.on(func(r rpc.Request) (answer, bool) {
+				if ext.OpOf(r.Head) == ext.OpIdentify {
+					time.Sleep(2 * time.Second)
+				}
+				if _, begin := r.Message.(*protocol.GlobalBegin); begin {
+					time.Sleep(5 * time.Second)
+				}
+				return identify(r)
+			})
+		}
+		cfg, log := loggingConfig()
 		c := open(t, cfg, a, b)
+		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, strings.Count(log.String(), "belong to independent coordinators"))
-		runMany(t, c)
-		require.NotZero(t, begins(a)*begins(b), "nothing else changes")
 		require.NoError(t, c.Close(t.Context()))
 		reported := 0
 		for _, r := range append(requests[*protocol.GlobalLockQuery](a), requests[*protocol.GlobalLockQuery](b)...) {
@@ -68,14 +77,15 @@ func TestIndependentCoordinatorsAreReported(t *testing.T) {
 				reported += report.Count
 			}
 		}
-		require.Equal(t, 50, reported)
+		require.Equal(t, 1, reported)
 	})
 }
 
-func TestPreset2RefusesIndependentCoordinators(t *testing.T) {
+func TestIndependentCoordinatorsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := namedTC(t, "a"), namedTC(t, "b")
-		cfg, _ := oneCoordinator()
+		cfg, _ := loggingConfig()
+		cfg.Without = ^client.Safeguard(0) // no flag permits independent coordinators
 		cfg.Addresses = []string{a.address, b.address}
 		cfg.ApplicationID = "shop"
 		_, err := client.Open(t.Context(), client.Through(cfg, dial))
@@ -94,7 +104,7 @@ func TestPreset2RefusesIndependentCoordinators(t *testing.T) {
 
 func TestANodeThatStopsAnsweringStaysIndependent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg, _ := oneCoordinator()
+		cfg, _ := loggingConfig()
 		cfg.DoNotWait = true
 		c := open(t, cfg, namedTC(t, "a"), namedTC(t, "", "b", "b", ""))
 		time.Sleep(time.Minute)
@@ -102,12 +112,12 @@ func TestANodeThatStopsAnsweringStaysIndependent(t *testing.T) {
 	})
 }
 
-func TestPreset2StaysWithItsCoordinatorUntilThatIsReplaced(t *testing.T) {
+func TestAClientStaysWithItsCoordinatorUntilThatIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := namedTC(t, "old")
 		replacement := namedTC(t, "new")
 		nodes := &fakeResolver{addresses: []string{old.address}}
-		cfg, log := oneCoordinator()
+		cfg, log := loggingConfig()
 		cfg.Resolver = nodes
 		cfg.ResolveEvery = time.Second
 		c := open(t, cfg)
@@ -141,7 +151,7 @@ func TestOneCoordinatorIsNotTakenForTwo(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cfg, log := oneCoordinator()
+				cfg, log := loggingConfig()
 				start := time.Now()
 				c := open(t, cfg, namedTC(t, "a"), second(t))
 				runMany(t, c)
@@ -160,7 +170,7 @@ func TestAnUnlistedCoordinatorIsNotCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := namedTC(t, "old"), namedTC(t, "new")
 		nodes := &fakeResolver{addresses: []string{old.address}}
-		cfg, log := oneCoordinator()
+		cfg, log := loggingConfig()
 		cfg.Resolver = nodes
 		cfg.ResolveEvery = time.Second
 		c := open(t, cfg)

@@ -86,13 +86,10 @@ func TestDoNotWaitReportsARefusedResource(t *testing.T) {
 	})
 }
 
-// The fake coordinator cannot check commits.
-var failFast = client.Config{Without: client.CheckedCommits}
-
 func TestFailFastDuringAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, failFast, tc, reserveTC(t), reserveTC(t))
+		c := open(t, client.Config{}, tc, reserveTC(t), reserveTC(t))
 		time.Sleep(time.Minute)
 		tc.stop()
 		took, err := timedRun(t, c)
@@ -122,7 +119,7 @@ func TestFailFastDuringAnOutage(t *testing.T) {
 func TestFailFastWaitsForARestartAndForRunningTransactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, failFast, tc)
+		c := open(t, client.Config{}, tc)
 		tc.stop()
 		time.AfterFunc(3*time.Second, tc.start)
 		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
@@ -140,7 +137,7 @@ func TestFailFastWaitsForARestartAndForRunningTransactions(t *testing.T) {
 func TestFailFastWaitsForAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, follower := startTC(t), startTC(t)
-		c := open(t, failFast, leader, follower)
+		c := open(t, client.Config{}, leader, follower)
 		synctest.Wait()
 		leader.stop()
 		follower.on(func(r rpc.Request) (answer, bool) { // a follower holds requests until it knows a leader
@@ -155,14 +152,12 @@ func TestFailFastWaitsForAnElection(t *testing.T) {
 }
 
 func TestWithoutFailFastATransactionWaitsForItsTimeout(t *testing.T) {
-	for _, cfg := range []client.Config{{}, {Preset: 1}, {Without: client.FailFast}} {
-		synctest.Test(t, func(t *testing.T) {
-			cfg.DoNotWait = true
-			took, err := timedRun(t, open(t, cfg, reserveTC(t)))
-			require.ErrorContains(t, err, "start `qiao server`")
-			require.Equal(t, 30*time.Second, took)
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		cfg := client.Config{Without: client.FailFast, DoNotWait: true}
+		took, err := timedRun(t, open(t, cfg, reserveTC(t)))
+		require.ErrorContains(t, err, "start `qiao server`")
+		require.Equal(t, 30*time.Second, took)
+	})
 }
 
 func TestDoNotWaitReportsRefusedCredentials(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -18,8 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// checkingCoordinator is a coordinator that accepts checked transactions, and reports a mismatch for the first few
-// commits.
+// checkingCoordinator is a coordinator that validates reads, and reports a mismatch for the first few commits.
 type checkingCoordinator struct {
 	*recorder
 	mismatches int
@@ -27,8 +27,9 @@ type checkingCoordinator struct {
 }
 
 func (c *checkingCoordinator) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
-	txlabel.CheckOf(ctx).Verdict = ext.Verdict{Compared: true, Validates: true}
-	return c.recorder.Begin(ctx, name, timeout)
+	x, err := c.recorder.Begin(ctx, name, timeout)
+	txlabel.CheckOf(ctx).Validates = true
+	return x, err
 }
 
 func (c *checkingCoordinator) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
@@ -49,9 +50,18 @@ func (c *checkingCoordinator) RollbackTelling(ctx context.Context, x string) (st
 	return status, c.conflict, err
 }
 
+// checking returns a recorder whose client has the safeguard CheckedCommits only if checked is true.
+func checking(checked bool) *recorder {
+	r := newRecorder()
+	if !checked {
+		r.without = safeguard.CheckedCommits
+	}
+	return r
+}
+
 func TestAMismatchIsRefusedOnlyIfChecked(t *testing.T) {
 	run := func(checked bool, retries int) (attempts int, err error) {
-		m := tm.NewManager(&checkingCoordinator{recorder: newRecorder(), mismatches: 2}, tm.Config{Checked: checked})
+		m := tm.New(&checkingCoordinator{recorder: checking(checked), mismatches: 2})
 		err = m.Run(t.Context(), tm.Options{Retries: retries}, func(ctx context.Context) error {
 			attempts++
 			assert.Equal(t, checked, inflight.NewCall(ctx).Checked)
@@ -75,9 +85,27 @@ func TestAMismatchIsRefusedOnlyIfChecked(t *testing.T) {
 
 func TestACheckedTransactionNeedsACoordinatorThatCompares(t *testing.T) {
 	r := newRecorder()
-	_, err := tm.NewManager(r, tm.Config{Checked: true}).Begin(t.Context(), tm.Options{})
+	r.seata = true
+	_, err := tm.New(r).Begin(t.Context(), tm.Options{})
 	assert.ErrorIs(t, err, tm.ErrRefused)
+	assert.ErrorContains(t, err, "Without: client.CheckedCommits")
 	assert.Equal(t, []string{"begin 1 ", "rollback 1"}, r.calls)
+}
+
+// testDouble is a Coordinator as a user can write it: it knows nothing of safeguards and receipts.
+type testDouble struct{ tm.Coordinator }
+
+func TestATestDoubleLacksOnlyTheComparisonOfReceipts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRecorder()
+		r.seata = true
+		m := tm.New(testDouble{r})
+		require.NoError(t, m.Run(t.Context(), tm.Options{}, noWork))
+		require.ErrorContains(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			inflight.StartCall(ctx, "POST /credit")
+			return nil
+		}), "POST /credit was still running")
+	})
 }
 
 // slowWrite starts a write in the scope of ctx, and returns a function that finishes the write after a second.
@@ -109,7 +137,7 @@ func TestTheCommitAwaitsDeclaredWork(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &checkingCoordinator{recorder: newRecorder(), conflict: tm.ErrLockConflict}
 				start := time.Now()
-				err := tm.NewManager(r, tm.Config{Checked: true}).Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return tm.Go(ctx, c.task) })
+				err := tm.New(r).Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return tm.Go(ctx, c.task) })
 				assert.ErrorIs(t, err, c.err)
 				assert.Equal(t, c.takes, time.Since(start))
 				assert.Equal(t, c.err == nil, r.calls[1] == "commit 1")
@@ -122,23 +150,22 @@ func TestGoOutsideOfATransactionCallsTheFunction(t *testing.T) {
 	assert.Equal(t, errBusiness, tm.Go(t.Context(), func(context.Context) error { return errBusiness }))
 }
 
-func TestAnUndeclaredWriteIsRefusedOnlyIfChecked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		run := func(checked bool, later func(context.Context, func())) error {
-			m := tm.NewManager(&checkingCoordinator{recorder: newRecorder()}, tm.Config{Checked: checked})
-			return m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-				finish := slowWrite(ctx)
-				later(ctx, func() { assert.NoError(t, finish(ctx)) })
-				return nil
-			})
-		}
-		inGoroutine := func(_ context.Context, f func()) { go f() }
-		assert.ErrorContains(t, run(true, inGoroutine), "tm.Go")
-		assert.NoError(t, run(false, inGoroutine))
-		assert.NoError(t, run(true, func(ctx context.Context, f func()) {
-			tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { f() }})
-		}))
-	})
+func TestAnUndeclaredWriteIsRefused(t *testing.T) {
+	for _, checked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			run := func(later func(context.Context, func())) error {
+				return tm.New(checking(checked)).Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+					finish := slowWrite(ctx)
+					later(ctx, func() { assert.NoError(t, finish(ctx)) })
+					return nil
+				})
+			}
+			assert.ErrorContains(t, run(func(_ context.Context, f func()) { go f() }), "tm.Go")
+			assert.NoError(t, run(func(ctx context.Context, f func()) {
+				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { f() }})
+			}))
+		})
+	}
 }
 
 // A leader of 0.6.0 cannot parse the receipt of a transaction with repeatable reads, and reports a mismatch.

@@ -59,7 +59,7 @@ func TestErrorsOfRunPointToTheirEntries(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				coordinator := &checkingCoordinator{recorder: newRecorder()}
 				c.prepare(coordinator)
-				m := tm.NewManager(coordinator, tm.Config{Checked: true})
+				m := tm.New(coordinator)
 				requirePointer(t, m.Run(t.Context(), tm.Options{Timeout: time.Second}, c.fn), anchor)
 			})
 		})

@@ -44,7 +44,7 @@ var (
 	// ErrCannotValidate means that a transaction with Options.RepeatableRead has a query, a called service or a
 	// coordinator that cannot give repeatable reads. A retry does not help. The message names the remedy.
 	ErrCannotValidate = protocol.ErrCannotValidate
-	// ErrMismatch means that the branches of a checked transaction (see Config.Checked) did not match the work of its
+	// ErrMismatch means that the branches of a checked transaction (see client.CheckedCommits) did not match the work of its
 	// successful calls: a call was repeated, or it failed after it had written. The transaction is rolled back. A retry
 	// helps only if the fault was temporary. If a service writes and then returns an error on purpose, call it with
 	// AcceptErrors.

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -23,6 +24,36 @@ func startWrite(ctx context.Context, t *testing.T) *inflight.Op {
 	return op
 }
 
+// startJoinedWrite starts a write in a handler that has joined the transaction of ctx, and runs in the same process.
+func startJoinedWrite(ctx context.Context, t *testing.T) *inflight.Op {
+	_, scope := inflight.Enter(ctx, ext.Call{XID: xid.FromContext(ctx)})
+	op, err := scope.StartWrite(xid.FromContext(ctx), "the credit")
+	require.NoError(t, err)
+	return op
+}
+
+func TestWorkThatTheFunctionLeavesRunningPreventsTheCommit(t *testing.T) {
+	for want, start := range map[string]func(context.Context, *testing.T) *inflight.Op{
+		"the credit was still running": startWrite,
+		"the call POST /credit was still running": func(ctx context.Context, _ *testing.T) *inflight.Op {
+			return inflight.StartCall(ctx, "POST /credit")
+		},
+	} {
+		for _, checked := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				r := checking(checked)
+				began := time.Now()
+				err := tm.New(r).Run(t.Context(), tm.Options{}, func(ctx context.Context) error { start(ctx, t); return nil })
+				assert.ErrorIs(t, err, tm.ErrRollbackOnly)
+				assert.ErrorContains(t, err, want)
+				assert.Equal(t, []string{"begin 1 ", "rollback 1"}, r.calls)
+				assert.Zero(t, time.Since(began))
+			})
+		}
+	}
+}
+
+// The function is not to blame for the work of a handler in the same process, so the commit waits for that work.
 func TestCommitAwaitsWork(t *testing.T) {
 	finish := func(op *inflight.Op, err error) { time.AfterFunc(time.Second, func() { op.Done(err) }) }
 	for name, c := range map[string]struct {
@@ -33,18 +64,18 @@ func TestCommitAwaitsWork(t *testing.T) {
 	}{
 		"a write": {
 			takes: time.Second + inflight.QuietPeriod, logged: "wait for its goroutines",
-			work: func(ctx context.Context, t *testing.T) { finish(startWrite(ctx, t), nil) },
+			work: func(ctx context.Context, t *testing.T) { finish(startJoinedWrite(ctx, t), nil) },
 		},
 		"a write that fails beside one that hangs": {
 			takes: time.Second, errs: []error{tm.ErrRollbackOnly, errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				startWrite(ctx, t)
-				finish(startWrite(ctx, t), errBusiness)
+				startJoinedWrite(ctx, t)
+				finish(startJoinedWrite(ctx, t), errBusiness)
 			},
 		},
 		"a write that hangs": {
 			takes: tm.DefaultTimeout, errs: []error{tm.ErrTimedOut},
-			work: func(ctx context.Context, t *testing.T) { startWrite(ctx, t) },
+			work: func(ctx context.Context, t *testing.T) { startJoinedWrite(ctx, t) },
 		},
 		"a failure that the function has seen": {
 			work: func(ctx context.Context, t *testing.T) { startWrite(ctx, t).Done(errBusiness) },
@@ -52,11 +83,11 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"the goroutine's next write": {
 			takes: 2*time.Second + time.Millisecond, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				first := startWrite(ctx, t)
+				first := startJoinedWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
 					first.Done(nil)
 					<-time.After(time.Millisecond)
-					finish(startWrite(ctx, t), errBusiness)
+					finish(startJoinedWrite(ctx, t), errBusiness)
 				})
 			},
 		},
@@ -70,7 +101,7 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"a write that adds a hook": {
 			takes: time.Second + inflight.QuietPeriod, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				op := startWrite(ctx, t)
+				op := startJoinedWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
 					tm.AddHook(ctx, tm.Hook{BeforeCommit: func(ctx context.Context, _ tm.Info) { tm.SetRollbackOnly(ctx, errBusiness) }})
 					op.Done(nil)
@@ -78,9 +109,10 @@ func TestCommitAwaitsWork(t *testing.T) {
 			},
 		},
 		"a call that fails": {
-			takes: time.Second, logged: "POST /credit",
+			takes: time.Second, errs: []error{tm.ErrRollbackOnly, errBusiness},
 			work: func(ctx context.Context, _ *testing.T) {
-				finish(inflight.StartCall(ctx, "POST /credit"), errBusiness)
+				handlerCtx, _ := inflight.Enter(ctx, ext.Call{XID: xid.FromContext(ctx)})
+				finish(inflight.StartCall(handlerCtx, "POST /credit"), errBusiness)
 			},
 		},
 	} {
@@ -110,7 +142,7 @@ func TestTheCallersDeadlineEndsTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := tm.New(newRecorder()).Run(ctx, tm.Options{}, func(ctx context.Context) error { startWrite(ctx, t); return nil })
+		err := tm.New(newRecorder()).Run(ctx, tm.Options{}, func(ctx context.Context) error { startJoinedWrite(ctx, t); return nil })
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorContains(t, err, "the credit was still running")
 	})
@@ -173,32 +205,5 @@ func TestNestedIgnoresRules(t *testing.T) {
 			assert.NoError(t, err)
 			assert.Equal(t, 1, strings.Count(log.String(), "NestedIgnoresRules"))
 		}
-	}
-}
-
-func TestRollbackOnFailedCall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := tm.NewManager(newRecorder(), tm.Config{RollbackOnFailedCall: true})
-		require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-			call := inflight.StartCall(ctx, "POST /credit")
-			time.AfterFunc(time.Second, func() { call.Done(errBusiness) })
-			return nil
-		}), errBusiness)
-	})
-}
-
-func TestIgnoreRunningCalls(t *testing.T) {
-	for ignores, want := range map[bool]error{false: tm.ErrTimedOut, true: nil} {
-		synctest.Test(t, func(t *testing.T) {
-			m := tm.NewManager(newRecorder(), tm.Config{IgnoreRunningCalls: ignores})
-			start := time.Now()
-			require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-				inflight.StartCall(ctx, "POST /poll")
-				write, err := inflight.StartWrite(xid.FromContext(ctx), "a credit")
-				time.AfterFunc(time.Second, func() { write.Done(nil) })
-				return err
-			}), want)
-			require.Greater(t, time.Since(start), time.Second, "writes are awaited in any case")
-		})
 	}
 }

@@ -117,23 +117,3 @@ func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
 		})
 	}
 }
-
-func TestIgnoreUnfinishedRollback(t *testing.T) {
-	for retries, want := range []error{tm.ErrLockConflict, nil} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRecorder()
-			start := time.Now()
-			r.rollback = protocol.StatusRollbackRetrying
-			stuck := statusReporter{r, func() protocol.GlobalStatus { return protocol.StatusRollbackRetrying }}
-			m := tm.NewManager(stuck, tm.Config{IgnoreUnfinishedRollback: true})
-			err := m.Run(t.Context(), tm.Options{Retries: retries}, func(context.Context) error {
-				if r.begun == 1 {
-					return &rm.LockConflict{}
-				}
-				return nil
-			})
-			require.ErrorIs(t, err, want)
-			require.Less(t, time.Since(start), 100*time.Millisecond)
-		})
-	}
-}

@@ -16,8 +16,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
@@ -25,8 +28,10 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// recorder is a Coordinator that returns scripted results, and records its requests.
+// recorder is a Coordinator that returns scripted results, and records its requests. Like the connection of package
+// client, it accepts checked transactions and names the safeguards that are off.
 type recorder struct {
+	without  safeguard.Set
 	mu       sync.Mutex
 	calls    []string
 	begun    int
@@ -35,6 +40,8 @@ type recorder struct {
 	rollback protocol.GlobalStatus
 	beginErr error
 	endErr   error
+	// seata is true if the coordinator cannot check transactions.
+	seata bool
 	// onEnd, when set, runs inside Commit and Rollback.
 	onEnd func(ctx context.Context) error
 }
@@ -49,7 +56,10 @@ func (r *recorder) note(format string, args ...any) {
 	r.calls = append(r.calls, fmt.Sprintf(format, args...))
 }
 
-func (r *recorder) Begin(_ context.Context, name string, timeout time.Duration) (string, error) {
+func (r *recorder) Without() safeguard.Set { return r.without }
+
+func (r *recorder) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
+	txlabel.CheckOf(ctx).Verdict = ext.Verdict{Compared: !r.seata}
 	r.mu.Lock()
 	r.begun++
 	n := r.begun

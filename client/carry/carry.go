@@ -194,9 +194,7 @@ type Policy struct {
 	IgnoreMalformed bool
 	// JoinWithoutXID joins the transaction named in [KeyCall] if a proxy has dropped
 	// TX_XID. Set it only if every gateway removes KeyCall from untrusted requests.
-	// By default, a call that has lost TX_XID is reported to operators as a hazard.
-	// It is also refused if its transaction is checked, that is, if its commit
-	// verifies the receipts (see tm.Config.Checked).
+	// By default, a call that has lost TX_XID is refused, and reported to operators as a hazard.
 	JoinWithoutXID bool
 }
 

@@ -14,7 +14,6 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -60,33 +59,31 @@ func TestPeriods(t *testing.T) {
 		_ = call.Done(nil)
 	}
 	for _, c := range []struct {
-		name          string
-		calls         []action
-		without, with ext.Periods
+		name  string
+		calls []action
+		want  ext.Periods
 	}{
-		{"no call", nil, "", ""},
-		{"Go alone needs no checkpoint", []action{goSucceeds, goFails, goSucceeds}, "v", "v"},
-		{"a failure", []action{javaFails}, "f", "f"},
-		{"its work may come later", []action{javaFails, goSucceeds}, "ff", "ff"},
-		{"a second attempt", []action{javaFails, javaSucceeds}, "fu", "fu"},
-		{"a success first", []action{javaSucceeds, javaFails}, "u", "uf"},
-		{"a success meanwhile", []action{around(javaFails)}, "u", "u"},
-		{"a success across a checkpoint", []action{around(func(ctx context.Context) { javaFails(ctx); javaFails(ctx) })}, "uu", "uu"},
-		{"Go fails after Java has succeeded behind it", []action{replying(carrytest.ErrRefused, " ?1.a.")}, "f", "f"},
-		{"a stream", []action{stream, javaFails, javaFails}, "uu", "uu"},
-		{"a provisional receipt", []action{replying(nil, " ?1.0a."), javaFails, javaFails}, "uu", "uu"},
-		{"an accepted error", []action{acceptedError, javaFails}, "u", "u"},
-		{"another way to pass the XID", []action{javaFails, handOn}, "u", "u"},
+		{"no call", nil, ""},
+		{"Go alone needs no checkpoint", []action{goSucceeds, goFails, goSucceeds}, "v"},
+		{"a failure", []action{javaFails}, "f"},
+		{"its work may come later", []action{javaFails, goSucceeds}, "ff"},
+		{"a second attempt", []action{javaFails, javaSucceeds}, "fu"},
+		{"a success first", []action{javaSucceeds, javaFails}, "uf"},
+		{"a success meanwhile", []action{around(javaFails)}, "u"},
+		{"a success across a checkpoint", []action{around(func(ctx context.Context) { javaFails(ctx); javaFails(ctx) })}, "uu"},
+		{"Go fails after Java has succeeded behind it", []action{replying(carrytest.ErrRefused, " ?1.a.")}, "f"},
+		{"a stream", []action{stream, javaFails, javaFails}, "uu"},
+		{"a provisional receipt", []action{replying(nil, " ?1.0a."), javaFails, javaFails}, "uu"},
+		{"an accepted error", []action{acceptedError, javaFails}, "u"},
+		{"another way to pass the XID", []action{javaFails, handOn}, "u"},
 	} {
-		for safeguard, want := range map[preset.Safeguard]ext.Periods{0: c.without, preset.SuccessfulCalls: c.with} {
-			e := carrytest.Listen(t, nil)
-			scope := inflight.OpenWith(e.XID, inflight.Settings{Safeguards: safeguard})
-			for _, call := range c.calls {
-				call(xid.NewContext(t.Context(), e.XID))
-			}
-			assert.Equal(t, want, scope.Periods(), "%s, safeguard %d", c.name, safeguard)
-			scope.Close()
+		e := carrytest.Listen(t, nil)
+		scope := inflight.Open(e.XID)
+		for _, call := range c.calls {
+			call(xid.NewContext(t.Context(), e.XID))
 		}
+		assert.Equal(t, c.want, scope.Periods(), c.name)
+		scope.Close()
 	}
 }
 

@@ -29,13 +29,15 @@ func TestALostXID(t *testing.T) {
 	checked, _ := carrytest.Begin(t, true)
 	unchecked, _ := carrytest.Begin(t, false)
 	settling := xid.Settling(checked, one)
-	_, err := carry.Policy{IgnoreMalformed: true}.Join(t.Context(), withoutUnderscores(checked))
-	require.ErrorIs(t, err, carry.ErrLostXID)
-	for _, caller := range []context.Context{unchecked, settling} {
-		ctx, err := carry.Policy{}.Join(t.Context(), withoutUnderscores(caller))
-		require.NoError(t, err)
-		require.Empty(t, xid.Owner(ctx))
+	for _, caller := range []context.Context{checked, unchecked} {
+		for _, policy := range []carry.Policy{{}, {IgnoreMalformed: true}} {
+			_, err := policy.Join(t.Context(), withoutUnderscores(caller))
+			require.ErrorIs(t, err, carry.ErrLostXID)
+		}
 	}
+	ctx, err := carry.Policy{}.Join(t.Context(), withoutUnderscores(settling))
+	require.NoError(t, err)
+	require.Empty(t, xid.Owner(ctx))
 	for _, caller := range []context.Context{checked, xid.WithBranchType(unchecked, xid.TypeTCC), settling} {
 		ctx, _, err := carry.Policy{JoinWithoutXID: true}.Serve(t.Context(), withoutUnderscores(caller))
 		require.NoError(t, err)

@@ -24,7 +24,7 @@ func TestACommitAwaitsAUnaryCall(t *testing.T) {
 			return io.EOF
 		})
 	require.ErrorIs(t, err, io.EOF)
-	failures, err := work.Seal(t.Context(), time.Now())
+	failure, err := work.Seal(t.Context(), time.Now())
 	require.NoError(t, err)
-	require.ErrorIs(t, failures.Call, io.EOF)
+	require.ErrorIs(t, failure, io.EOF)
 }

@@ -113,14 +113,14 @@ func TestARetryPolicyCannotCommitWorkTwice(t *testing.T) {
 	}), carry.Policy{})
 	call := asking(dial(t, target, append(qiaogrpc.DialOptions(), gogrpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy":
 		{"maxAttempts": 2, "initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`))...))
-	checked, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "checked", TM: tm.Config{Checked: true}})
+	unchecked, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "unchecked", Without: client.CheckedCommits})
 	require.NoError(t, err)
-	defer func() { require.NoError(t, checked.Close(context.Background())) }()
+	defer func() { require.NoError(t, unchecked.Close(context.Background())) }()
 
-	require.ErrorIs(t, checked.TM().Run(t.Context(), tm.Options{Name: "repeated"}, call), tm.ErrMismatch)
-	require.NoError(t, checked.TM().Run(t.Context(), tm.Options{Name: "once"}, call))
+	require.ErrorIs(t, bank.app.TM().Run(t.Context(), tm.Options{Name: "repeated"}, call), tm.ErrMismatch)
+	require.NoError(t, bank.app.TM().Run(t.Context(), tm.Options{Name: "once"}, call))
 	require.Equal(t, 1, bank.balance(t))
-	require.NoError(t, bank.app.TM().Run(t.Context(), tm.Options{Name: "repeated, unchecked"}, call))
+	require.NoError(t, unchecked.TM().Run(t.Context(), tm.Options{Name: "repeated, unchecked"}, call))
 	require.Equal(t, 3, bank.balance(t))
 }
 

@@ -36,8 +36,8 @@ func TestWhichRequestsACommitAwaits(t *testing.T) {
 		r.Header.Set("Content-Type", c.content)
 		_, err = (&qiaohttp.Transport{Base: failing(work.Watch)}).RoundTrip(r)
 		require.NoError(t, err)
-		failures, err := work.Seal(t.Context(), time.Now())
+		failure, err := work.Seal(t.Context(), time.Now())
 		require.NoError(t, err)
-		require.Equal(t, c.awaited, failures.Call != nil, c)
+		require.Equal(t, c.awaited, failure != nil, c)
 	}
 }

@@ -54,11 +54,12 @@ func (l *ledger) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// openLedger opens a ledger whose client has the safeguard CheckedCommits only if checked is true.
 func openLedger(t *testing.T, mode string, checked bool) *ledger {
-	return openLedgerWith(t, mode, client.Config{TM: tm.Config{Checked: checked}})
-}
-
-func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
+	var settings client.Config
+	if !checked {
+		settings.Without = client.CheckedCommits
+	}
 	l := &ledger{logged: make(chan struct{}, 1)}
 	l.hazard.Store("")
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)}
@@ -109,8 +110,8 @@ func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
 	return l
 }
 
-// scenario is a flow of calls that commits the given number of entries. If it has a hazard and the transaction is
-// checked, it must fail and leave no entries.
+// scenario is a flow of calls that commits the given number of entries. If it has a hazard, it must fail and leave no
+// entries. Only an orphan is committed by a transaction that is not checked.
 type scenario struct {
 	entries         int64
 	hazard, refusal string
@@ -123,7 +124,7 @@ func (s scenario) run(t *testing.T, mode string) {
 			l := openLedger(t, mode, checked)
 			want := s.entries
 			err := l.app.TM().Run(t.Context(), tm.Options{Name: "flow"}, s.flow(t, l.add))
-			if checked && s.hazard != "" {
+			if s.hazard != "" && (checked || s.hazard != "orphan-branch") {
 				require.ErrorContains(t, err, s.refusal)
 				want = 0
 			} else {
@@ -255,7 +256,7 @@ func TestOnlyAReadMayComeFromACache(t *testing.T) {
 func TestOnlyAWriteJustifiesStatus202(t *testing.T) {
 	for _, mode := range []string{"AT", "LockReads"} {
 		l := openLedger(t, mode, true)
-		require.NoError(t, l.add(t.Context()))
+		require.NoError(t, l.add(datasource.AllowLocal(t.Context())))
 		for statement, refused := range map[string]bool{"SELECT id FROM entry WHERE id = 1": true, "DELETE FROM entry WHERE id > 5": false} {
 			err := l.app.TM().Run(t.Context(), tm.Options{}, put(ours, listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 				_, err := l.db.ExecContext(r.Context(), statement)
@@ -270,7 +271,7 @@ func TestOnlyAWriteJustifiesStatus202(t *testing.T) {
 func TestARepeatedCallThatOnlyReadsCommits(t *testing.T) {
 	for _, mode := range []string{"AT", "LockReads", "XA"} {
 		l := openLedger(t, mode, true)
-		require.NoError(t, l.add(t.Context()))
+		require.NoError(t, l.add(datasource.AllowLocal(t.Context())))
 		read := func(ctx context.Context) error {
 			tx, err := l.db.BeginTx(ctx, nil)
 			if err != nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/client/internal/httpreply"
@@ -40,44 +39,39 @@ func collectHazards(ctx context.Context) (context.Context, *hazard.Queue) {
 	return hazard.NewContext(ctx, c), &c.Unsent
 }
 
-func TestAHiddenErrorIsReportedAfterTheCommit(t *testing.T) {
-	for name, cfg := range map[string]client.Config{
-		"default": {}, "checked": onlyChecked, "preset 1": withPreset, "overridden": {Without: client.HandledErrors},
-	} {
-		t.Run(name, func(t *testing.T) {
-			l := openLedgerWith(t, "TCC", cfg)
-			ctx, reports := collectHazards(t.Context())
-			take := put(ours, replyingWith(t, 200, soldOut)+"/take")
-			require.NoError(t, l.app.TM().Run(ctx, tm.Options{BusinessKey: "order-7"}, take))
-			found := reports.Take()
-			require.Len(t, found, 1)
-			assert.Equal(t, ext.HazardHiddenError, found[0].Kind)
-			assert.True(t, found[0].Kind.Warning())
-			assert.Regexp(t, `PUT \S+/take .* SoldOutException`, found[0].Cause)
-			assert.Regexp(t, `^PUT \S+/take$`, found[0].Call)
-			assert.Equal(t, "order-7", found[0].BusinessKey)
+func TestAHiddenErrorIsReported(t *testing.T) {
+	l := openLedger(t, "TCC", true)
+	ctx, reports := collectHazards(t.Context())
+	take := put(ours, replyingWith(t, 200, soldOut)+"/take")
+	require.ErrorIs(t, l.app.TM().Run(ctx, tm.Options{BusinessKey: "order-7"}, take), tm.ErrHiddenError)
+	found := reports.Take()
+	require.Len(t, found, 1)
+	assert.Equal(t, ext.HazardRefused, found[0].Kind)
+	assert.Regexp(t, `PUT \S+/take .* SoldOutException`, found[0].Cause)
+	assert.Regexp(t, `^PUT \S+/take$`, found[0].Call)
+	assert.Equal(t, "order-7", found[0].BusinessKey)
+}
+
+func TestAHiddenErrorPreventsTheCommit(t *testing.T) {
+	for _, checked := range []bool{false, true} {
+		l := openLedger(t, "AT", checked)
+		take := put(ours, replyingWith(t, 200, soldOut)+"/take")
+		attempts := 0
+		err := l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, func(ctx context.Context) error {
+			attempts++
+			return errors.Join(l.add(ctx), take(ctx))
 		})
+		require.ErrorIs(t, err, tm.ErrHiddenError)
+		assert.Regexp(t, `/take .* SoldOutException.*tm.AcceptErrors`, err)
+		assert.Equal(t, 1, attempts)
+		assert.Equal(t, "refused-commit", l.hazard.Load())
+		l.requireEntries(t, 0)
 	}
 }
 
-func TestPreset2RefusesAHiddenError(t *testing.T) {
-	l := openLedgerWith(t, "AT", client.Config{})
-	take := put(ours, replyingWith(t, 200, soldOut)+"/take")
-	attempts := 0
-	err := l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, func(ctx context.Context) error {
-		attempts++
-		return errors.Join(l.add(ctx), take(ctx))
-	})
-	require.ErrorIs(t, err, tm.ErrHiddenError)
-	assert.Regexp(t, `/take .* SoldOutException.*tm.AcceptErrors`, err)
-	assert.Equal(t, 1, attempts)
-	assert.Equal(t, "refused-commit", l.hazard.Load())
-	l.requireEntries(t, 0)
-}
-
 func TestAHandledErrorIsNotReported(t *testing.T) {
-	for _, cfg := range []client.Config{{}, {}} {
-		l := openLedgerWith(t, "TCC", cfg)
+	for _, checked := range []bool{false, true} {
+		l := openLedger(t, "TCC", checked)
 		run := func(fn carrytest.Func) error { return l.app.TM().Run(t.Context(), tm.Options{}, fn) }
 		take := put(ours, replyingWith(t, 200, soldOut))
 		accepting := func(ctx context.Context) error { return take(tm.AcceptErrors(ctx)) }
@@ -96,7 +90,7 @@ func TestAHandledErrorIsNotReported(t *testing.T) {
 	}
 }
 
-func TestAMismatchIsReportedInsteadOfAHiddenError(t *testing.T) {
+func TestAHiddenErrorBesideAnOrphanIsReportedOnce(t *testing.T) {
 	for _, checked := range []bool{false, true} {
 		l := openLedger(t, "TCC", checked)
 		ctx, reports := collectHazards(t.Context())
@@ -105,19 +99,20 @@ func TestAMismatchIsReportedInsteadOfAHiddenError(t *testing.T) {
 			assert.Error(t, orphan(ctx))
 			return put(ours, replyingWith(t, 200, soldOut))(ctx)
 		})
-		assert.Equal(t, checked, errors.Is(err, tm.ErrMismatch))
-		assert.Empty(t, reports.Take(), "the coordinator counts the mismatch itself")
+		assert.ErrorIs(t, err, tm.ErrHiddenError)
+		assert.Len(t, reports.Take(), 1)
+		l.requireEntries(t, 0)
 	}
 }
 
 func TestARepeatedCommitReportsAHiddenErrorOnce(t *testing.T) {
-	l := openLedger(t, "TCC", false)
+	l := openLedger(t, "TCC", true)
 	ctx, reports := collectHazards(t.Context())
 	tx, err := l.app.TM().Begin(ctx, tm.Options{})
 	require.NoError(t, err)
 	require.NoError(t, carrytest.CallThatHidesAnError(xid.NewContext(ctx, tx.XID())))
-	require.NoError(t, tx.Commit(ctx))
-	require.NoError(t, tx.Commit(ctx))
+	require.ErrorIs(t, tx.Commit(ctx), tm.ErrHiddenError)
+	require.ErrorIs(t, tx.Commit(ctx), tm.ErrHiddenError)
 	assert.Len(t, reports.Take(), 1)
 }
 

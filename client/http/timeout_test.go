@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
@@ -74,9 +75,8 @@ func TestNestedTransportsWithATimeoutMakeOneCall(t *testing.T) {
 
 // Unlike Dubbo, HTTP cancels the handler's context when its caller gives up, and that ends the wait for rows.
 func TestAnAbandonedHandlerStopsWaitingForRows(t *testing.T) {
-	l := openLedger(t, "AT", false)
-	_, err := l.db.Exec("INSERT INTO entry VALUES (1)")
-	require.NoError(t, err)
+	l := openLedger(t, "AT", true)
+	require.NoError(t, l.add(datasource.AllowLocal(t.Context())))
 	remove := func(ctx context.Context) error {
 		_, err := l.db.ExecContext(ctx, "DELETE FROM entry WHERE id = 1")
 		return err

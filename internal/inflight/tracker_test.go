@@ -68,11 +68,12 @@ func (tr trackerTest) endOpAfter(delay time.Duration, op *Op, err error) {
 	tr.after(delay, func() { tr.endOp(op, err) })
 }
 
-// mustSeal seals the tracker, and requires that no operation outlasts the deadline.
-func (tr trackerTest) mustSeal() Failures {
-	failures, err := tr.seal(tr.t.Context(), time.Now().Add(time.Minute))
+// mustSeal seals the tracker, and requires that no operation outlasts the deadline. It returns the failure of an
+// awaited operation.
+func (tr trackerTest) mustSeal() error {
+	failure, err := tr.seal(tr.t.Context(), time.Now().Add(time.Minute))
 	require.NoError(tr.t, err)
-	return failures
+	return failure
 }
 
 func abort(op *Op) { op.AbortsWith(func() error { return context.Canceled }) }
@@ -164,52 +165,57 @@ func TestTrackerStopsTasks(t *testing.T) {
 func TestTrackerSeals(t *testing.T) {
 	runTrackerTest(t, "immediately if nothing is running", func(t *testing.T, tr trackerTest) {
 		tr.endOp(tr.startOp(writeOp), errFirst)
-		assert.Zero(t, tr.mustSeal(), "the application has seen the earlier failure")
+		assert.NoError(t, tr.mustSeal(), "the application has seen the earlier failure")
 		assert.Zero(t, tr.elapsed())
 		assert.False(t, tr.hasWaited())
-		assert.False(t, tr.admits(writeOp))
+		assert.False(t, tr.admitsOps())
 		tr.unseal()
-		assert.True(t, tr.admits(writeOp))
+		assert.True(t, tr.admitsOps())
 	})
 	runTrackerTest(t, "after a quiet period that a write extends", func(t *testing.T, tr trackerTest) {
 		tr.endOpAfter(time.Second, tr.startOp(writeOp), nil)
 		tr.after(time.Second+QuietPeriod/2, func() {
-			assert.True(t, tr.admits(writeOp))
+			assert.True(t, tr.admitsOps())
 			tr.endOpAfter(time.Second, tr.startOp(writeOp), nil)
 		})
-		assert.Zero(t, tr.mustSeal())
+		assert.NoError(t, tr.mustSeal())
 		assert.Equal(t, 2*time.Second+QuietPeriod/2+QuietPeriod, tr.elapsed())
 		assert.True(t, tr.hasWaited())
 	})
 	runTrackerTest(t, "after a quiet period that a call does not extend", func(t *testing.T, tr trackerTest) {
 		tr.endOpAfter(time.Second, tr.startOp(callOp), nil)
 		tr.endOpAfter(time.Second+QuietPeriod/2, tr.startOp(callOp), nil)
-		tr.mustSeal()
+		assert.NoError(t, tr.mustSeal())
 		assert.Equal(t, time.Second+QuietPeriod, tr.elapsed())
 	})
-	runTrackerTest(t, "as soon as a write fails", func(t *testing.T, tr trackerTest) {
-		tr.startOp(writeOp)
-		tr.endOpAfter(time.Second, tr.startOp(callOp), errFirst)
-		tr.endOpAfter(2*time.Second, tr.startOp(callOp), errSecond)
-		tr.endOpAfter(3*time.Second, tr.startOp(writeOp), errSecond)
-		failures := tr.mustSeal()
-		assert.ErrorIs(t, failures.Call, errFirst)
-		assert.ErrorIs(t, failures.Write, errSecond)
-		assert.Equal(t, 3*time.Second, tr.elapsed())
+	for name, kind := range map[string]opKind{"write": writeOp, "call": callOp} {
+		runTrackerTest(t, "as soon as a "+name+" fails", func(t *testing.T, tr trackerTest) {
+			tr.startOp(writeOp)
+			tr.endOpAfter(time.Second, tr.startOp(kind), errFirst)
+			assert.ErrorIs(t, tr.mustSeal(), errFirst)
+			assert.Equal(t, time.Second, tr.elapsed())
+		})
+	}
+	runTrackerTest(t, "with the first of several failures", func(t *testing.T, tr trackerTest) {
+		call, write := tr.startOp(callOp), tr.startOp(writeOp)
+		tr.watchOps()
+		tr.endOp(call, errFirst)
+		tr.endOp(write, errSecond)
+		assert.ErrorIs(t, tr.mustSeal(), errFirst)
 	})
 	runTrackerTest(t, "with an error at the deadline", func(t *testing.T, tr trackerTest) {
 		tr.startOp(writeOp)
 		_, err := tr.seal(t.Context(), time.Now().Add(time.Second))
 		assert.EqualError(t, err, "the operation was still running at the commit, and did not end in time")
 		assert.Equal(t, time.Second, tr.elapsed())
-		assert.False(t, tr.admits(writeOp))
+		assert.False(t, tr.admitsOps())
 	})
 	runTrackerTest(t, "with the failure of a watched write", func(t *testing.T, tr trackerTest) {
 		op := tr.startOp(writeOp)
 		tr.watchOps()
 		assert.Same(t, op, tr.ownRunningOp(writeOp))
 		tr.endOp(op, errFirst)
-		assert.ErrorIs(t, tr.mustSeal().Write, errFirst)
+		assert.ErrorIs(t, tr.mustSeal(), errFirst)
 	})
 	runTrackerTest(t, "without the failures of aborted operations", func(t *testing.T, tr trackerTest) {
 		for _, kind := range []opKind{writeOp, callOp} {
@@ -217,15 +223,8 @@ func TestTrackerSeals(t *testing.T) {
 			abort(op)
 			tr.endOpAfter(time.Second, op, errFirst)
 		}
-		assert.Zero(t, tr.mustSeal())
+		assert.NoError(t, tr.mustSeal())
 		assert.Equal(t, time.Second, tr.elapsed())
-	})
-	runTrackerTest(t, "with the failure of an aborted call if configured", func(t *testing.T, tr trackerTest) {
-		tr.awaitsAbortedCalls = true
-		op := tr.startOp(callOp)
-		abort(op)
-		tr.endOpAfter(time.Second, op, errFirst)
-		assert.ErrorIs(t, tr.mustSeal().Call, errFirst)
 	})
 }
 
@@ -240,10 +239,5 @@ func TestTrackerDistinguishesOperations(t *testing.T) {
 		assert.Nil(t, tr.ownRunningOp(callOp))
 		tr.endOp(tr.startOp(writeOp), nil)
 		assert.True(t, tr.hasWritten())
-	})
-	runTrackerTest(t, "when it ignores calls", func(t *testing.T, tr trackerTest) {
-		tr.ignoresCalls = true
-		assert.False(t, tr.admits(callOp))
-		assert.True(t, tr.admits(writeOp))
 	})
 }

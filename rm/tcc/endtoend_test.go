@@ -96,30 +96,29 @@ func TestCloseLetsARunCommit(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
-func TestFloatNumbers(t *testing.T) {
-	for floats, want := range map[bool]any{false: int64(3), true: 3.0} {
-		c := openClient(t, client.Config{FloatNumbers: floats})
-		got := make(chan any, 1)
-		arg := map[string]any{"amount": 3}
-		confirmWith(t, c, arg, func(_ context.Context, m map[string]any) error { got <- m["amount"]; return nil })
-		assert.Equal(t, want, <-got)
+func TestAnIntegerReachesPhaseTwoAsAnInteger(t *testing.T) {
+	const want = int64(3)
+	c := openClient(t, client.Config{})
+	got := make(chan any, 1)
+	arg := map[string]any{"amount": 3}
+	confirmWith(t, c, arg, func(_ context.Context, m map[string]any) error { got <- m["amount"]; return nil })
+	assert.Equal(t, want, <-got)
 
-		type phaseTwo = func(context.Context, *tcc.BusinessActionContext) (bool, error)
-		read := func(_ context.Context, bac *tcc.BusinessActionContext) (bool, error) {
-			var amount any
-			err := bac.Get("amount", &amount)
-			got <- amount
-			return true, err
-		}
-		service, err := tcc.RegisterService(t.Context(), c.RM(), &struct {
-			Prepare  func(context.Context, any) (bool, error) `seataTwoPhaseAction:"prepare" seataTwoPhaseServiceName:"stock"`
-			Commit   phaseTwo                                 `seataTwoPhaseAction:"commit"`
-			Rollback phaseTwo                                 `seataTwoPhaseAction:"rollback"`
-		}{func(context.Context, any) (bool, error) { return true, nil }, read, read})
-		require.NoError(t, err)
-		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return service.Prepare(ctx, arg) }))
-		assert.Equal(t, want, <-got)
+	type phaseTwo = func(context.Context, *tcc.BusinessActionContext) (bool, error)
+	read := func(_ context.Context, bac *tcc.BusinessActionContext) (bool, error) {
+		var amount any
+		err := bac.Get("amount", &amount)
+		got <- amount
+		return true, err
 	}
+	service, err := tcc.RegisterService(t.Context(), c.RM(), &struct {
+		Prepare  func(context.Context, any) (bool, error) `seataTwoPhaseAction:"prepare" seataTwoPhaseServiceName:"stock"`
+		Commit   phaseTwo                                 `seataTwoPhaseAction:"commit"`
+		Rollback phaseTwo                                 `seataTwoPhaseAction:"rollback"`
+	}{func(context.Context, any) (bool, error) { return true, nil }, read, read})
+	require.NoError(t, err)
+	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return service.Prepare(ctx, arg) }))
+	assert.Equal(t, want, <-got)
 }
 
 func TestAConfirmSetsTheXIDByHand(t *testing.T) {

@@ -28,7 +28,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Readers copy the samples of client.Config and qiao.Config, so each sample must open, and must get the safe defaults.
+// Readers copy the samples of client.Config and qiao.Config, so each sample must open.
 func TestSampleConfigsOpen(t *testing.T) {
 	samples := sampleConfigs(t, os.DirFS(root))
 	require.Greater(t, len(samples), 20, "the search has missed samples")
@@ -44,20 +44,20 @@ func TestFaultsOfSampleConfigsAreFound(t *testing.T) {
 			client.Config{Addresses: nodes}
 			client.Config{Addresses: nodes, ApplicationID: "a"}`)},
 		"docs/a.md": {Data: []byte(`qiao.Config{Addresses: []string{"no-port"}, ApplicationID: "a"}
-			qiao.Config{Addresses: nodes, ApplicationID: "a", Preset: 1}
+			qiao.Config{Addresses: nodes, ApplicationID: "a", TMTimeout: -1}
 			qiao.Config{Addresses: nodes, ApplicationID: "a", TM: tm.Config{Timeuot: d}}
 			qiao.Config{Addresses: nodes, ApplicationID: 7}
 			qiao.Config{Addresses: …}`)},
 		"a/a.go": {Data: []byte("// Package a:\n//\n//\tclient.Config{\n//\t\tApplicationID: \"a\",\n//\t}\npackage a")},
 		"a/a_test.go": {Data: []byte(`package a
 			import qiao "` + module + `/client"
-			func Example() { _ = qiao.Config{Resolver: r, ApplicationID: "a"} }
+			func Example() { _ = qiao.Config{Resolver: r} }
 			func TestOther() { _ = qiao.Config{} }`)},
 	}
 	want := []string{
-		"README.md:3: .*ApplicationID is missing", "README.md:4: .*Preset: 2",
-		"a/a.go:3: .*Addresses or a Resolver", "a/a_test.go:3: .*Preset: 2",
-		"docs/a.md:1: .*no-port", "docs/a.md:2: .*always uses preset 2", "docs/a.md:3: .*no field Timeuot",
+		"README.md:3: .*ApplicationID is missing",
+		"a/a.go:3: .*Addresses or a Resolver", "a/a_test.go:3: .*ApplicationID is missing",
+		"docs/a.md:1: .*no-port", "docs/a.md:2: .*must not be negative", "docs/a.md:3: .*no field Timeuot",
 		"docs/a.md:4: .*7 is not a string", "docs/a.md:5: .*not valid Go",
 	}
 	faults := configFaults(t, sampleConfigs(t, tree))
@@ -71,7 +71,7 @@ func TestFaultsOfSampleConfigsAreFound(t *testing.T) {
 type sampleConfig struct {
 	file         string
 	line         int
-	isQiaoConfig bool              // true for a qiao.Config, which needs no Preset
+	isQiaoConfig bool              // true for a qiao.Config
 	literal      *ast.CompositeLit // nil if it does not parse
 }
 
@@ -206,10 +206,7 @@ func (s sampleConfig) open(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
-	if cfg.Preset != 2 {
-		err = errors.New("a sample client.Config needs Preset: 2")
-	}
-	return errors.Join(err, c.Close(ctx))
+	return c.Close(ctx)
 }
 
 // standIns holds the values that replace a sample's variables and calls. A field of any other type keeps its zero

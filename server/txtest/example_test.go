@@ -19,8 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// TestExample is a complete test of two services. To see it fail, remove Preset, or send the request with
-// context.Background().
+// TestExample is a complete test of two services. To see it fail, send the request with context.Background().
 //
 //	go test -v -run TestExample ./server/txtest
 func TestExample(t *testing.T) {

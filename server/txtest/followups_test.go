@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao"
-	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
@@ -61,7 +60,7 @@ func TestAMessageThatStartsASagaPasses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := openShopWith(t, sqlite, datasource.AT, client.Config{})
+			s := openShop(t, sqlite, datasource.AT)
 			ship := s.shipping()
 			flow := s.flow(s.announce(func(ctx context.Context) error { return ship(broker(ctx)) }))
 			flow.Skip = nil
@@ -76,7 +75,7 @@ func TestAMessageThatStartsASagaPasses(t *testing.T) {
 
 func TestAMessageOutsideOfItsTransactionIsFound(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	announce := s.announce(s.shipping())
 	o := s.atomic(s.flow(func(ctx context.Context, order string) error {
 		return s.client.TM().Run(ctx, tm.Options{Name: "announce", Propagation: tm.RequiresNew}, func(ctx context.Context) error { return announce(ctx, order) })
@@ -87,7 +86,7 @@ func TestAMessageOutsideOfItsTransactionIsFound(t *testing.T) {
 // The second request has lost the flow's context, as behind HTTP, and comes after the first one's message.
 func TestALaterRequestOfTheFlowStillGetsFaults(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	sent := make(chan struct{}, 1)
 	flow := s.flow(s.announce(func(context.Context) error {
 		sent <- struct{}{}
@@ -107,7 +106,7 @@ func TestALaterRequestOfTheFlowStillGetsFaults(t *testing.T) {
 
 func TestARelayWithoutABrokerDoesNotFailTheTest(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	flow := s.flow(s.announce(func(context.Context) error { return errors.New("no broker") }))
 	flow.Timeout = 5 * time.Second
 	o := s.atomic(flow)
@@ -139,13 +138,13 @@ func TestAFlowThatRunsOncePassesWithOneKey(t *testing.T) {
 // A parallel test may hold the only connection of its own database.
 func TestTheOutboxOfAnotherTestIsNotQueried(t *testing.T) {
 	t.Parallel()
-	other := openShop(t, sqlite, datasource.AT, false)
+	other := openShop(t, sqlite, datasource.AT)
 	other.announce(func(context.Context) error { return nil })
 	other.db.SetMaxOpenConns(1)
 	conn, err := other.db.Conn(t.Context())
 	require.NoError(t, err)
 	defer conn.Close()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	assert.Empty(t, s.atomic(s.flow(s.announce(func(context.Context) error { return nil }))).failures)
 }
 
@@ -178,7 +177,7 @@ func TestAFollowUpIsAwaitedUnlessItCannotEndInTime(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := openShop(t, sqlite, datasource.AT, false)
+			s := openShop(t, sqlite, datasource.AT)
 			e := s.sagas()
 			var started, ended atomic.Bool
 			ship := saga.Code("ship", "1", func(sc *saga.Context, isFirst bool) (int, error) {

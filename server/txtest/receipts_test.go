@@ -10,13 +10,10 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/tm"
 )
-
-// A preset applies to the whole process, so the tests in this file must not run in parallel with other tests.
 
 // withoutMiddleware puts the work behind an HTTP server that does not join transactions.
 func (s *shop) withoutMiddleware(w work) (call work, host string) {
@@ -47,7 +44,7 @@ func (s *shop) withoutMiddleware(w work) (call work, host string) {
 func doNothing(context.Context, string) error { return nil }
 
 func TestAForgottenMiddlewareFails(t *testing.T) {
-	s := openShopWith(t, sqlite, datasource.AT, client.Config{})
+	s := openShop(t, sqlite, datasource.AT)
 	inRun, _ := s.withoutMiddleware(func(ctx context.Context, order string) error {
 		return s.client.TM().Run(ctx, tm.Options{Name: "take"}, func(ctx context.Context) error { return take(s.db)(ctx, order) })
 	})
@@ -60,7 +57,7 @@ func TestAForgottenMiddlewareFails(t *testing.T) {
 }
 
 func TestAThirdPartyIsSuspendedOrSkipped(t *testing.T) {
-	s := openShopWith(t, sqlite, datasource.AT, client.Config{})
+	s := openShop(t, sqlite, datasource.AT)
 	mock, host := s.withoutMiddleware(doNothing)
 	assert.Empty(t, s.atomic(s.flow(func(ctx context.Context, order string) error {
 		outside, _ := tm.Suspend(ctx)
@@ -72,12 +69,4 @@ func TestAThirdPartyIsSuspendedOrSkipped(t *testing.T) {
 	o := s.atomic(f)
 	assert.Empty(t, o.failures)
 	assert.Regexp(t, "lost reply of call POST .*: ok", o.log)
-}
-
-func TestAMockStillPassesWithPreset1(t *testing.T) {
-	s := openShopWith(t, sqlite, datasource.AT, client.Config{Preset: 1})
-	mock, host := s.withoutMiddleware(doNothing)
-	o := s.atomic(s.flow(mock))
-	assert.Empty(t, o.failures)
-	assert.Contains(t, o.log, "no receipt from POST "+host)
 }

@@ -100,7 +100,7 @@ func TestSagas(t *testing.T) {
 	} {
 		for _, kind := range []string{"code", "machine"} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
-				s := steps{openShop(t, sqlite, datasource.AT, false), c.reserve, c.release}
+				s := steps{openShop(t, sqlite, datasource.AT), c.reserve, c.release}
 				f := s.flow(nil)
 				if kind == "code" {
 					f.Run = s.inCode()
@@ -115,7 +115,7 @@ func TestSagas(t *testing.T) {
 
 func TestASagaInDoubtMayEndEitherWay(t *testing.T) {
 	t.Parallel()
-	s := steps{openShop(t, sqlite, datasource.AT, false), reserveOnce, releaseOnce}
+	s := steps{openShop(t, sqlite, datasource.AT), reserveOnce, releaseOnce}
 	f := s.flow(nil)
 	f.Run = s.asMachine("java.lang.ArithmeticException")
 	assert.Empty(t, s.atomic(f).failures)

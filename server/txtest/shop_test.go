@@ -63,8 +63,8 @@ type shop struct {
 // work is the part of an order that the stock service does.
 type work func(ctx context.Context, order string) error
 
-func openShop(t *testing.T, e engine, mode datasource.Mode, checked bool) *shop {
-	return openShopWith(t, e, mode, client.Config{TM: tm.Config{Checked: checked}})
+func openShop(t *testing.T, e engine, mode datasource.Mode) *shop {
+	return openShopWith(t, e, mode, client.Config{})
 }
 
 func openShopWith(t *testing.T, e engine, mode datasource.Mode, cfg client.Config) *shop {

@@ -22,7 +22,7 @@ func TestCorrectFlowsPass(t *testing.T) {
 			}
 			t.Run(e.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
-				s := openShop(t, e, mode, true)
+				s := openShop(t, e, mode)
 				w := take(s.db)
 				if name == "TCC" {
 					w = s.fenced(freeze, unfreeze)
@@ -58,7 +58,7 @@ func TestAPlainPoolIsFoundOnEachDatabase(t *testing.T) {
 	t.Parallel()
 	for _, e := range engines {
 		t.Run(e.name, func(t *testing.T) {
-			s := openShop(t, e, datasource.AT, false)
+			s := openShop(t, e, datasource.AT)
 			o := s.atomic(s.flow(take(s.plain)))
 			assert.Regexp(t, rolledBack+tea+"n is 8, want 10", o.failures)
 			assert.Regexp(t, rolledBack+`  shop.movement, row \(reference="\d+", n=2\): unexpected`, o.failures)
@@ -117,7 +117,7 @@ func TestMistakesAreFound(t *testing.T) {
 		}, "lost reply of call .*" + succeeded + tea + "n is 6, want 8"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openShop(t, sqlite, datasource.AT, false)
+			s := openShop(t, sqlite, datasource.AT)
 			assert.Regexp(t, c.want, s.atomic(s.flow(c.work(s))).failures)
 		})
 	}
@@ -125,7 +125,7 @@ func TestMistakesAreFound(t *testing.T) {
 
 func TestAFlowThatProvesNothingFails(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	for want, change := range map[string]func(*txtest.Flow){
 		"set Flow.Run and Flow.Reset": func(f *txtest.Flow) { f.Reset = nil },
 		"changed nothing":             func(f *txtest.Flow) { f.Ignore = []string{"*"} },
@@ -144,7 +144,7 @@ func TestAFlowThatProvesNothingFails(t *testing.T) {
 
 func TestIgnoreSkipAndState(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	var mails atomic.Int64
 	f := s.flow(func(ctx context.Context, order string) error { mails.Add(1); return take(s.plain)(ctx, order) })
 	f.Ignore = []string{"move*", "stock.n", "*.touched"}
@@ -169,7 +169,7 @@ func (i impatient) Context() context.Context { return i.context() }
 
 func TestAPhaseTwoThatNeverEndsIsReported(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, false)
+	s := openShop(t, sqlite, datasource.AT)
 	ctx, timeOut := context.WithCancel(t.Context())
 	defer timeOut()
 	var attempts atomic.Int32
@@ -188,7 +188,7 @@ func TestAPhaseTwoThatNeverEndsIsReported(t *testing.T) {
 // A row is compared even if its key is generated, and even if table and column names need quotes.
 func TestAGeneratedKeyDoesNotHideItsRow(t *testing.T) {
 	t.Parallel()
-	s := openShop(t, sqlite, datasource.AT, true)
+	s := openShop(t, sqlite, datasource.AT)
 	assert.NoError(t, exec(t.Context(), s.plain, `CREATE TABLE "an ""order""" ("select" BLOB)`))
 	s.retries = 1
 	remote := s.overHTTP(take(s.db))

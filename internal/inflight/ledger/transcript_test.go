@@ -24,8 +24,7 @@ import (
 //	handler trail=T    the scope of a handler whose caller does not support receipts
 //	next-attempt       the initiator of a retry of the previous block; orphaned=NAME names a call that caused an orphan
 //
-// The options checked, retry, forwarded=P, ignore-late-replies and checkpoint-after-unverified set the fields of
-// Config. The lines that follow are the steps:
+// The options checked, retry and forwarded=P set the fields of Config. The lines that follow are the steps:
 //
 //	mark, branch, unmarked, hand-on, seal, unseal
 //	call A             begins the call A; options: name=NAME (by default A), key=KEY, type=TYPE, outlasts
@@ -84,9 +83,7 @@ func parseConfig(t *testing.T, d *datadriven.TestData, previous *Ledger) *Config
 			Checked: d.HasArg("checked"),
 			Retry:   d.HasArg("retry"),
 		},
-		ForwardedPath:             option(t, d, "forwarded"),
-		IgnoreLateReplies:         d.HasArg("ignore-late-replies"),
-		CheckpointAfterUnverified: d.HasArg("checkpoint-after-unverified"),
+		ForwardedPath: option(t, d, "forwarded"),
 	}
 	if config.Trail == "" {
 		config.ID = parseID(t, cmp.Or(option(t, d, "id"), "me"))

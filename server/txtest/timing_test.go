@@ -14,12 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/server/txtest"
-	"github.com/qiao-tx/qiao/tm"
 )
-
-// A preset applies to the whole process, so the tests in this file must not run in parallel with other tests.
-
-var withPreset = client.Config{Preset: 1}
 
 // breakerTimeout is how long a circuit breaker waits for a reply. The time counts from the end of the work, because a
 // busy machine may delay the work.
@@ -70,21 +65,19 @@ func TestSlowCalls(t *testing.T) {
 	)
 	uncancelled := func(s *shop) work { return s.breaker(s.overGRPC, false) }
 	for name, c := range map[string]struct {
-		cfg           client.Config
+		without       client.Safeguard
 		work          func(*shop) work
 		failures, log string
 	}{
-		"a breaker that cancels": {withPreset, func(s *shop) work { return s.breaker(s.overHTTP, true) },
+		"a breaker that cancels": {0, func(s *shop) work { return s.breaker(s.overHTTP, true) },
 			"^$", slow + ": ok, the flow failed"},
-		"a breaker that does not": {withPreset, uncancelled, "^txtest: " + overlaps + twice, slow + ": ok, the flow failed"},
-		"the same without a preset": {client.Config{TM: tm.Config{Checked: true}}, uncancelled,
-			"^$", slow + twice + "(?s).*With client.Config.Preset, this fails"},
-		"a patient caller": {withPreset, func(s *shop) work { return s.overHTTP(take(s.db)) }, "^$", slow + ": ok, the flow succeeded"},
-		"a cancelled call without a check": {client.Config{Preset: 1, Without: client.CheckedCommits},
+		"a breaker that does not": {0, uncancelled, "^txtest: " + overlaps + twice, slow + ": ok, the flow failed"},
+		"a patient caller":        {0, func(s *shop) work { return s.overHTTP(take(s.db)) }, "^$", slow + ": ok, the flow succeeded"},
+		"a cancelled call without a check": {client.CheckedCommits,
 			func(s *shop) work { return s.breaker(s.overGRPC, true) }, slow + twice, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openShopWith(t, sqlite, datasource.AT, c.cfg)
+			s := openShopWith(t, sqlite, datasource.AT, client.Config{Without: c.without})
 			o := s.atomic(skipOtherChecks(s.flow(c.work(s)), "late writes"))
 			assert.Regexp(t, c.failures, o.failures)
 			assert.Regexp(t, c.log, o.log)
@@ -100,19 +93,19 @@ func TestLateWrites(t *testing.T) {
 	direct := func(_ *shop, w work) work { return w }
 	inTransaction := func(s *shop) work { return take(s.db) }
 	for name, c := range map[string]struct {
-		cfg           client.Config
+		without       client.Safeguard
 		over          func(*shop, work) work
 		late          func(*shop) work
 		failures, log string
 	}{
-		"of the initiator": {withPreset, direct, inTransaction, lost, ""},
-		"of a handler":     {withPreset, (*shop).overHTTP, inTransaction, lost, ""},
-		"on a plain pool":  {withPreset, direct, func(s *shop) work { return take(s.plain) }, changed, ""},
-		"without a preset": {client.Config{}, direct, inTransaction, "^$", lost},
-		"of nothing":       {withPreset, direct, func(s *shop) work { return statement(s.db, "SELECT 1") }, "^$", "late writes: ok"},
+		"of the initiator": {0, direct, inTransaction, lost, ""},
+		"of a handler":     {0, (*shop).overHTTP, inTransaction, lost, ""},
+		"on a plain pool":  {0, direct, func(s *shop) work { return take(s.plain) }, changed, ""},
+		"without a check":  {client.CheckedCommits, direct, inTransaction, lost, ""},
+		"of nothing":       {0, direct, func(s *shop) work { return statement(s.db, "SELECT 1") }, "^$", "late writes: ok"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openShopWith(t, sqlite, datasource.AT, c.cfg)
+			s := openShopWith(t, sqlite, datasource.AT, client.Config{Without: c.without})
 			var kept atomic.Pointer[context.Context]
 			keep := func(ctx context.Context, _ string) error {
 				kept.Store(new(context.WithoutCancel(ctx)))
@@ -159,32 +152,26 @@ func TestStrayModificationTimes(t *testing.T) {
 	const stray = rolledBack + `  shop.visitor, row \(id=1\): updated_at is`
 	for _, e := range engines {
 		t.Run(e.name, func(t *testing.T) {
-			s := openShopWith(t, e, datasource.AT, withPreset)
+			s := openShop(t, e, datasource.AT)
 			assert.Regexp(t, stray, s.atomic(s.flowWithVisit(s.plain, take(s.db))).failures)
 		})
 	}
-	t.Run("without a preset", func(t *testing.T) {
-		s := openShop(t, sqlite, datasource.AT, true)
-		o := s.atomic(s.flowWithVisit(s.plain, take(s.db)))
-		assert.Empty(t, o.failures)
-		assert.Regexp(t, stray, o.log)
-	})
 	t.Run("in the transaction", func(t *testing.T) {
-		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		s := openShop(t, sqlite, datasource.AT)
 		assert.Empty(t, s.atomic(s.flowWithVisit(s.db, take(s.db))).failures)
 	})
 	t.Run("a cancel may have written it", func(t *testing.T) {
-		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		s := openShop(t, sqlite, datasource.AT)
 		assert.Empty(t, s.atomic(s.flowWithVisit(s.plain, s.fenced(freeze, unfreeze))).failures)
 	})
 	t.Run("a trigger may have written it", func(t *testing.T) {
-		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		s := openShop(t, sqlite, datasource.AT)
 		f := s.flowWithVisit(s.plain, take(s.db))
 		require.NoError(t, exec(t.Context(), s.plain, "CREATE TRIGGER touch AFTER DELETE ON visitor BEGIN SELECT 1; END"))
 		assert.Empty(t, s.atomic(f).failures)
 	})
 	t.Run("beside other changes of the row", func(t *testing.T) {
-		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		s := openShop(t, sqlite, datasource.AT)
 		o := s.atomic(s.flow(func(ctx context.Context, order string) error {
 			return errors.Join(exec(ctx, s.plain, updateStock("n = n")), take(s.db)(ctx, order))
 		}))

@@ -3,6 +3,7 @@ package http_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	nethttp "net/http"
 	"net/http/httptest"
@@ -13,15 +14,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/tm"
-)
-
-var (
-	withPreset  = client.Config{Preset: 1}
-	onlyChecked = client.Config{TM: tm.Config{Checked: true}}
 )
 
 // requireEntries waits until phase two has left the expected number of entries.
@@ -54,35 +49,27 @@ func abandoning(t *testing.T, l *ledger, afterHazard carrytest.Func) carrytest.F
 
 func TestACallThatIsStillRunning(t *testing.T) {
 	opts := tm.Options{BusinessKey: "order-7"}
-	refuse := func(context.Context) error { return carrytest.ErrRefused }
-	for name, cfg := range map[string]client.Config{"checked": onlyChecked, "overridden": {Preset: 1, Without: client.FinishedCalls}} {
-		t.Run(name, func(t *testing.T) {
-			l := openLedgerWith(t, "AT", cfg)
-			require.NoError(t, l.app.TM().Run(t.Context(), opts, abandoning(t, l, l.add)))
-			assert.Equal(t, "running-call", l.hazard.Load())
-			l.requireEntries(t, 2)
-			require.NoError(t, l.app.TM().Run(t.Context(), opts, abandoning(t, l, refuse)))
+	for _, checked := range []bool{false, true} {
+		t.Run(fmt.Sprint("in the initiator, checked=", checked), func(t *testing.T) {
+			l := openLedger(t, "AT", checked)
+			err := l.app.TM().Run(t.Context(), opts, abandoning(t, l, l.add))
+			require.ErrorIs(t, err, tm.ErrRollbackOnly)
+			assert.Regexp(t, `the call PUT \S+/take was still running.*"order-7"`, err)
+			l.requireEntries(t, 0)
+		})
+		t.Run(fmt.Sprint("in a handler, checked=", checked), func(t *testing.T) {
+			l := openLedger(t, "AT", checked)
+			err := l.app.TM().Run(t.Context(), opts, put(ours, listen(t, joined(handle(abandoning(t, l, l.add), "ok")))))
+			require.ErrorContains(t, err, "/take was still running")
+			l.requireEntries(t, 0)
 		})
 	}
-	t.Run("preset", func(t *testing.T) {
-		l := openLedgerWith(t, "AT", withPreset)
-		err := l.app.TM().Run(t.Context(), opts, abandoning(t, l, l.add))
-		require.ErrorIs(t, err, tm.ErrRollbackOnly)
-		assert.Regexp(t, `the call PUT \S+/take was still running.*"order-7"`, err)
-		l.requireEntries(t, 0)
-	})
-	t.Run("in a handler", func(t *testing.T) {
-		l := openLedgerWith(t, "AT", withPreset)
-		err := l.app.TM().Run(t.Context(), opts, put(ours, listen(t, joined(handle(abandoning(t, l, l.add), "ok")))))
-		require.ErrorContains(t, err, "/take was still running")
-		l.requireEntries(t, 0)
-	})
 }
 
 // A cancelled call must not count as running. For example, the slower request of a hedged read may not have returned
 // yet.
 func TestACancelledCallIsNotRunning(t *testing.T) {
-	l := openLedgerWith(t, "TCC", withPreset)
+	l := openLedger(t, "TCC", true)
 	sent := make(chan struct{})
 	committing := make(chan struct{})
 	slow := put(through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
@@ -153,13 +140,8 @@ func TestARetryThatGetsAStoredReply(t *testing.T) {
 			return conflictingOnce(put(ours, listen(t, caching(joined(handle(add, "ok"))))))
 		},
 	} {
-		t.Run(name+", checked", func(t *testing.T) {
-			l := openLedgerWith(t, "TCC", onlyChecked)
-			require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, flow(t, l.add)))
-			assert.Equal(t, "stored-reply", l.hazard.Load())
-		})
-		t.Run(name+", preset", func(t *testing.T) {
-			l := openLedgerWith(t, "TCC", withPreset)
+		t.Run(name, func(t *testing.T) {
+			l := openLedger(t, "TCC", true)
 			require.ErrorContains(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, flow(t, l.add)), "may be a stored one")
 			l.requireEntries(t, 0)
 		})
@@ -167,7 +149,7 @@ func TestARetryThatGetsAStoredReply(t *testing.T) {
 }
 
 func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
-	l := openLedgerWith(t, "TCC", withPreset)
+	l := openLedger(t, "TCC", true)
 	write := put(keyed, listen(t, joined(handle(l.add, "ok"))))
 	nothing := func(context.Context) error { return nil }
 	read := put(ours, listen(t, joined(handle(nothing, "ok"))))
@@ -183,7 +165,7 @@ func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 // The second attempt receives a reply that its own lost request has stored in the database. The transaction must still
 // succeed.
 func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
-	l := openLedgerWith(t, "TCC", withPreset)
+	l := openLedger(t, "TCC", true)
 	var requests atomic.Int32
 	call := put(keyed, listen(t, joined(handle(func(ctx context.Context) error {
 		switch requests.Add(1) {
@@ -206,7 +188,7 @@ func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
 // Under HTTP/1.0, a reply ends when its connection closes. So the partial reply of a killed process would look
 // complete.
 func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
-	flushed := func(t *testing.T, cfg client.Config, minor int, method, header, value string) bool {
+	flushed := func(t *testing.T, checked bool, minor int, method, header, value string) bool {
 		reply := httptest.NewRecorder()
 		service := joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) {
 			w.Header().Set(header, value)
@@ -219,17 +201,17 @@ func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
 			service.ServeHTTP(reply, r)
 			return reply.Result(), nil
 		}))
-		l := openLedgerWith(t, "TCC", cfg)
+		l := openLedger(t, "TCC", checked)
 		require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, put(proxy, "http://stock")))
 		require.NoError(t, l.app.Close(t.Context()))
 		return reply.Flushed
 	}
-	assert.False(t, flushed(t, withPreset, 0, "POST", "Content-Type", "text/plain"))
-	assert.True(t, flushed(t, onlyChecked, 0, "POST", "Content-Type", "text/plain"))
-	assert.True(t, flushed(t, withPreset, 1, "POST", "Content-Type", "text/plain"))
-	assert.True(t, flushed(t, withPreset, 0, "GET", "Content-Type", "text/plain"))
-	assert.True(t, flushed(t, withPreset, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
-	assert.True(t, flushed(t, withPreset, 0, "POST", "X-Accel-Buffering", "no"))
+	assert.False(t, flushed(t, true, 0, "POST", "Content-Type", "text/plain"))
+	assert.False(t, flushed(t, false, 0, "POST", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, true, 1, "POST", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, true, 0, "GET", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, true, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
+	assert.True(t, flushed(t, true, 0, "POST", "X-Accel-Buffering", "no"))
 }
 
 // buffering imitates nginx with HTTP/1.0: it forwards the output of next as a complete reply, even if next panics.
@@ -282,13 +264,12 @@ func TestAHandlerThatFailsAfterItsReplyBegan(t *testing.T) {
 
 func TestAStatusAfterTheReplyBegan(t *testing.T) {
 	recovered := func(_ context.Context, w nethttp.ResponseWriter) { w.WriteHeader(nethttp.StatusInternalServerError) }
-	require.NoError(t, openLedgerWith(t, "TCC", onlyChecked).app.TM().Run(t.Context(), tm.Options{}, streamingBehindAProxy(t, recovered)))
-	err := openLedgerWith(t, "TCC", withPreset).app.TM().Run(t.Context(), tm.Options{}, streamingBehindAProxy(t, recovered))
+	err := openLedger(t, "TCC", true).app.TM().Run(t.Context(), tm.Options{}, streamingBehindAProxy(t, recovered))
 	require.ErrorIs(t, err, tm.ErrMismatch)
 }
 
 func TestTheCallsOfAStreamingHandlerAreCompared(t *testing.T) {
-	l := openLedgerWith(t, "AT", onlyChecked)
+	l := openLedger(t, "AT", true)
 	run := func(via nethttp.RoundTripper) error {
 		call := put(via, listen(t, joined(handle(l.add, "ok"))))
 		return l.app.TM().Run(t.Context(), tm.Options{BusinessKey: "order-7"},
@@ -302,8 +283,8 @@ func TestTheCallsOfAStreamingHandlerAreCompared(t *testing.T) {
 }
 
 func TestATaskAfterADeferredCancel(t *testing.T) {
-	run := func(t *testing.T, cfg client.Config, limit time.Duration, task carrytest.Func) error {
-		return openLedgerWith(t, "TCC", cfg).app.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+	run := func(t *testing.T, limit time.Duration, task carrytest.Func) error {
+		return openLedger(t, "TCC", true).app.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 			cancelled := make(chan struct{})
 			defer close(cancelled)
 			ctx, cancel := context.WithTimeout(ctx, limit)
@@ -315,15 +296,12 @@ func TestATaskAfterADeferredCancel(t *testing.T) {
 		})
 	}
 	works := func(ctx context.Context) error { return ctx.Err() }
-	t.Run("goes on under the preset", func(t *testing.T) { require.NoError(t, run(t, withPreset, time.Minute, works)) })
+	t.Run("goes on", func(t *testing.T) { require.NoError(t, run(t, time.Minute, works)) })
 	t.Run("keeps its deadline", func(t *testing.T) {
-		err := run(t, withPreset, 10*time.Millisecond, func(ctx context.Context) error {
+		err := run(t, 10*time.Millisecond, func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-	})
-	t.Run("is told the remedy without it", func(t *testing.T) {
-		require.ErrorContains(t, run(t, onlyChecked, time.Minute, works), "set client.Config.Preset")
 	})
 }
