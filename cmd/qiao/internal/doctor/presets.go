@@ -30,5 +30,5 @@ func (d *doctor) checkPresets(ctx context.Context) {
 	}
 	slices.Sort(names)
 	d.note("presets", "these Go services have no preset, so the safe defaults are off: "+strings.Join(slices.Compact(names), ", "),
-		"set Preset: 2 in their client.Config; docs/preset.md says what it prevents, and what their code must do")
+		"set Preset: 2 in their client.Config; docs/guarantees.md#safeguards says what it prevents, and what their code must do")
 }
