@@ -128,7 +128,7 @@ type Options struct {
 	// (phantoms) are not noticed.
 	//
 	// The level needs a coordinator on its embedded log or with store.elect, and implies client.CheckedCommits. Whatever
-	// cannot be validated fails with ErrCannotValidate. See docs/repeatable-read.md.
+	// cannot be validated fails with ErrCannotValidate. See docs/reads.md#repeatable-reads.
 	RepeatableRead bool
 }
 

@@ -66,8 +66,8 @@ func TestTheJavaManualNamesEveryGapOfJava(t *testing.T) {
 // sectionsWithoutScenarios lists the sections that promise nothing to a service with the default settings.
 var sectionsWithoutScenarios = []string{
 	"guarantees.md#where-the-guarantees-hold", "reads.md#what-you-can-rely-on", "reads.md#what-is-not-guaranteed", "reads.md#cost",
-	// test/isolation and the SDK's own tests cover the other settings.
-	"reads.md#other-settings-for-reads", "reads.md#locked-reads", "guarantees.md#safeguards",
+	// The SDK's own tests turn safeguards off.
+	"guarantees.md#safeguards",
 }
 
 func TestEverySectionHasAScenario(t *testing.T) {

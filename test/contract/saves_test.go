@@ -31,7 +31,7 @@ var saves = guarantee{"No update is lost", append([]scenario{
 	{name: "stale-save-of-price", states: "reads.md#locks-on-a-table-with-counters", run: priceEditLosesNoOtherEdit},
 	{name: "stale-save-after-outside-write", states: "reads.md#if-the-coordinator-cannot-remember-reads", run: saveLosesNoOutsideWrite(0)},
 	{name: "stale-save-elsewhere-after-outside-write", states: checkedWrites, spansEvent: true, run: saveLosesNoOutsideWrite(1)},
-	{name: "stale-save-of-new-column", states: "reads.md#the-first-second-after-a-migration", run: addedColumnIsProtected},
+	{name: "stale-save-of-new-column", states: "reads.md#writes-that-are-not-checked", run: addedColumnIsProtected},
 	{name: "stale-save-retried", states: noLostUpdate, run: retryReadsTheNewValue},
 	{name: "save-of-rolled-back-value", states: noLostUpdate, spansEvent: true, run: rolledBackValueIsNotSaved},
 
