@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/datasource/xa"
@@ -17,8 +18,8 @@ import (
 type XAOption uint8
 
 // NoIsolation lets the XA branch change rows that open AT branches have changed. Those AT branches then cannot roll
-// back. Use it for statements whose tables Qiao cannot determine, and with Java's coordinator, which cannot report
-// whether a table is locked.
+// back. Nor are the branch's writes checked against its transaction's queries. Use it for statements whose tables Qiao
+// cannot determine, and with Java's coordinator, which cannot report whether a table is locked.
 const NoIsolation XAOption = 1
 
 type xaKey struct{}
@@ -31,8 +32,9 @@ type xaKey struct{}
 //
 // The XA branch and AT branches are kept from changing each other's rows. The XA branch holds its database locks until
 // the global transaction ends. Its Commit fails with rm.ErrLockConflict if an open AT branch of another global
-// transaction has changed any row of its tables. If Qiao cannot check that, it refuses the branch with ErrNotIsolated,
-// unless you pass NoIsolation.
+// transaction has changed any row of its tables, or if the branch may overwrite a value that has changed since a query
+// of its own transaction read it. If Qiao cannot check that, it refuses the branch with ErrNotIsolated, unless you pass
+// NoIsolation.
 //
 // Outside of a global transaction, and on other data sources, the context has no effect.
 func WithXA(ctx context.Context, options ...XAOption) context.Context {
@@ -57,6 +59,7 @@ type hybridConnector struct {
 // openHybrid opens the database in both modes, AT and XA, and returns a connector that combines them.
 func openHybrid(ctx context.Context, inner driver.Connector, atConfig at.Config, xaConfig xa.Config) (driver.Connector, error) {
 	ctx = poolwatch.Share(ctx) // both connectors serve one pool, so they share its deadlock detection
+	ctx = hybrid.Share(ctx)
 	atConnector, err := at.Open(ctx, inner, atConfig)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,8 @@ package storage
 import (
 	"context"
 	"slices"
-	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
 )
 
 // CheckTables returns *LockHeld if a transaction other than xid holds a lock on any row of the given tables. It scans
@@ -18,12 +19,12 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 	}
 	wanted := make([]string, len(tables))
 	for i, table := range tables {
-		wanted[i] = unqualifiedName(table)
+		wanted[i] = protocol.UnqualifiedTable(table)
 	}
 	var held *LockHeld
 	err := s.ScanLocks(ctx, func(row RowKey, l Lock) bool {
 		rowResource, table, _ := row.Split()
-		if l.XID != xid && rowResource == resource && slices.Contains(wanted, unqualifiedName(table)) {
+		if l.XID != xid && rowResource == resource && slices.Contains(wanted, protocol.UnqualifiedTable(table)) {
 			held = &LockHeld{Key: row, Holder: l}
 		}
 		return held == nil
@@ -32,10 +33,4 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 		return held
 	}
 	return err
-}
-
-// unqualifiedName returns a table's name in lower case, without its schema and quotes.
-func unqualifiedName(table string) string {
-	name := table[strings.LastIndexByte(table, '.')+1:]
-	return strings.ToLower(strings.Trim(name, "`\""))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/failover"
+	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
@@ -175,6 +176,9 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}
 	r.phaseTwoPool.ReadServerLimit(ctx)
 	s.Watch = poolwatch.New(ctx)
+	if link := hybrid.From(ctx); link != nil {
+		s.Join(link)
+	}
 	if adapter, ok := r.connector.(interface{ ShareSource(*exec.Source) }); ok {
 		// The connector of datasource/pgx has this method.
 		adapter.ShareSource(s)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/capability"
+	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sleep"
@@ -51,6 +52,7 @@ const (
 type atGuard struct {
 	coordinator rm.TableChecker
 	tables      []string
+	statements  map[string]bool
 }
 
 // newATGuard returns the guard for a new branch of global transaction xid, or nil if none is needed. It verifies that
@@ -66,7 +68,7 @@ func (r *Resource) newATGuard(ctx context.Context, xid string) (*atGuard, error)
 	if err := checker.CheckTables(ctx, xid, r.cfg.ResourceID, nil /* tables */); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)
 	}
-	return &atGuard{coordinator: checker}, nil
+	return &atGuard{coordinator: checker, statements: map[string]bool{}}, nil
 }
 
 // addTables records the tables in which a statement that is about to run may change or lock rows.
@@ -74,13 +76,14 @@ func (g *atGuard) addTables(ctx context.Context, t *localTx, query string) error
 	if g == nil {
 		return nil
 	}
+	g.statements[query] = true
 	tables, err := t.conn.res.db.statementTables(ctx, t.conn.session, query)
 	g.tables = append(g.tables, tables...)
 	return err
 }
 
 // check returns a *rm.LockConflict if an AT branch of another global transaction holds row locks in the branch's
-// tables. It waits up to tableLockTimeout for those locks to be released.
+// tables, or if the branch may lose an update.
 func (g *atGuard) check(ctx context.Context, t *localTx) error {
 	if g == nil {
 		return nil
@@ -107,9 +110,17 @@ func (g *atGuard) check(ctx context.Context, t *localTx) error {
 	if len(tables) == 0 {
 		return nil
 	}
+	if err := g.awaitTables(ctx, t, tables); err != nil || r.at.CheckBranch == nil {
+		return err
+	}
+	return r.at.CheckBranch(ctx, hybrid.Branch{XID: t.xid, ID: t.branch.name.id, Tables: tables, Statements: g.statements})
+}
+
+// awaitTables waits up to tableLockTimeout for other transactions to release their row locks in the tables.
+func (g *atGuard) awaitTables(ctx context.Context, t *localTx, tables []string) error {
 	deadline := time.Now().Add(tableLockTimeout)
 	for {
-		err := g.coordinator.CheckTables(ctx, t.xid, r.cfg.ResourceID, tables)
+		err := g.coordinator.CheckTables(ctx, t.xid, t.conn.res.cfg.ResourceID, tables)
 		if !errors.Is(err, rm.ErrLockConflict) || time.Now().After(deadline) {
 			return err
 		}

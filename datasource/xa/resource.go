@@ -14,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/connbudget"
 	"github.com/qiao-tx/qiao/datasource/internal/failover"
+	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/meta"
@@ -34,6 +35,8 @@ type Resource struct {
 	branches *registry
 	// poolWatch detects deadlocks between row locks and the application's connection pool.
 	poolWatch *poolwatch.Watch
+	// at leads to the AT half of a data source with AlsoXA. Its fields are nil on other data sources.
+	at *hybrid.Link
 	// pool provides the sessions for phase two and for other internal queries. On
 	// MariaDB and older MySQL, a prepared branch stays attached to its own session.
 	// The registry (the field branches) then holds that session for phase two
@@ -116,6 +119,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	r.idle = r.budget.Track(r.branches.idleCount, r.branches.closeIdle)
 	r.probeSemaphore = make(chan struct{}, 1)
 	r.poolWatch = poolwatch.New(ctx)
+	r.at = cmp.Or(hybrid.From(ctx), new(hybrid.Link))
 	r.failoverWatcher = new(failover.Watcher)
 	r.tables = meta.New(cfg.Dialect)
 	if err := r.budget.RunJob(ctx, func() error { return r.initialize(ctx, warnings) }); err != nil {

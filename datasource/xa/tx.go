@@ -170,7 +170,6 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 	}
 	t.branch.name.id = id
 	t.caller.Registered()
-	inflight.NoteOpaqueBranch(xid)
 
 	// XA START is normally sent together with the first statement, in one query (a
 	// script). Send it now if the session cannot run scripts, or if setting the

@@ -16,7 +16,7 @@ var opaqueBranches struct {
 	xids aging.Map[string, bool]
 }
 
-// NoteOpaqueBranch records that the transaction has a branch whose writes leave no undo record, as under TCC and XA.
+// NoteOpaqueBranch records that the transaction has a branch whose writes are visible and leave no undo record, as under TCC.
 func NoteOpaqueBranch(xid string) {
 	opaqueBranches.Lock()
 	defer opaqueBranches.Unlock()

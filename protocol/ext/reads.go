@@ -200,6 +200,13 @@ type CheckWrites struct {
 	Rows []RowWrite `json:"rows"`
 	// The caller sends `beforeAlias`, which releases up to 0.6.0 do not.
 	Aliases bool `json:"aliases,omitempty"`
+	// If the branch is an XA branch: the tables in which it has changed or locked rows. Its `rows` are the rows that the
+	// transaction has read there, with their committed values. Without this member, an XA branch counts as a writer of
+	// all tables of its database.
+	XATables []string `json:"xaTables,omitempty"`
+	// The tables in which an XA branch may overwrite rows that `rows` lacks. The request is refused if the transaction
+	// has read such a table, and another transaction has written to it.
+	Unlisted []string `json:"unlisted,omitempty"`
 }
 
 // Head encodes the operation.
@@ -295,11 +302,12 @@ func (e StaleWrite) Head() Head {
 func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 	const remedy = "; run the global transaction again, as tm.Options.Retries does, " +
 		"or give the query a context of datasource.AllowDirty if no write depends on it"
+	if e.Reason != "" {
+		return e.Reason
+	}
 	refused := rows[min(e.Index, len(rows)-1)]
 	row := fmt.Sprintf("row %.200s of %s", refused.LockKey, protocol.HideCredentials(resource))
 	switch {
-	case e.Reason != "":
-		return e.Reason
 	case e.Query == "":
 		return "the coordinator has lost the reads of this transaction, because of a restart, a change of leader or a lack of memory, " +
 			"so it cannot prove that overwriting " + row + " loses no update" + remedy

@@ -34,10 +34,10 @@ const compressionRatio = 16
 // Bequest returns at most maxBytes for Config.Inherited of the next Coordinator, or nil. Call it after Close, and only
 // once the store fails all reads. Otherwise this Coordinator could still confirm a read that the result lacks.
 func (c *Coordinator) Bequest(maxBytes int) []byte {
-	c.reads.Lock()
-	defer c.reads.Unlock()
 	c.repeatable.mu.Lock()
 	defer c.repeatable.mu.Unlock()
+	c.reads.Lock()
+	defer c.reads.Unlock()
 	for budget := compressionRatio * maxBytes; budget > 0; budget /= 4 {
 		b := bequest{Version: bequestVersion, Reads: c.reads.Snapshot(budget), Readers: c.repeatable.validator.Snapshot(budget)}
 		room := budget

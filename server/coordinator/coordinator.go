@@ -179,6 +179,7 @@ type Coordinator struct {
 	locks         lockWaits       // the queue of requests that wait for row locks
 	dirty         dirtyRows       // the rows whose uncommitted values were recently discarded
 	splits        splitCommits    // the recent commits of which a query may have seen only a part
+	xa            xaCommits       // the XA branches whose commits can affect a query
 	repeatable    repeatableReads // the validation of transactions with repeatable reads
 	parked        parked
 	timeouts      timeoutTracker
@@ -243,7 +244,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 		horizon = math.MaxInt64 // This node knows the reads of no transaction.
 	}
 	c.reads.Memory = readset.New(horizon, cfg.ReadMemory)
-	c.repeatable = repeatableReads{clock: c.cfg.Clock, aliases: c.aliases, validator: readset.NewValidator(cfg.ReadMemory)}
+	c.repeatable = repeatableReads{clock: c.cfg.Clock, aliases: c.aliases, xaWrites: c.xaWritesOf, validator: readset.NewValidator(cfg.ReadMemory)}
 	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)

@@ -177,6 +177,9 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	if err != nil {
 		return c.failedQuery(err)
 	}
+	if held == nil && c.xa.used.Load() {
+		held = c.checkReadAgainstXA(q, c.resourcesOf(m), &read, &decided)
+	}
 	checked, err := c.noteRead(ctx, m, q, read, held == nil /* free */, &decided)
 	if err != nil {
 		return c.failedQuery(err)
@@ -289,6 +292,7 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	caller := readset.Caller{Transaction: sequenceOf(m.XID), Resources: c.resourcesOf(m)}
 	repeatable, invalid := c.repeatable.status(m.XID)
 	caller.Repeatable = repeatable
+	caller.XAWrote = func(table string, since int64) bool { return c.xa.wrote(caller.Resources, table, since) }
 	c.reads.Lock()
 	stale := c.reads.CheckWrites(caller, writes)
 	c.reads.Unlock()

@@ -19,6 +19,8 @@ import (
 type repeatableReads struct {
 	clock   func() time.Time
 	aliases func(resource string) []string
+	// xaWrites is Coordinator.xaWritesOf. It is called with mu held.
+	xaWrites func(*storage.State, *storage.Branch) (readset.XAWrites, []uint64)
 	// used is false until the first transaction asks for repeatable reads, so that other installations pay nothing.
 	used atomic.Bool
 
@@ -88,7 +90,7 @@ func (r *repeatableReads) contended(xid, query string) bool {
 // statement has seen their latest state, and read records them. It returns the reason why the transaction cannot commit.
 func (r *repeatableReads) read(q *decisionQuery, statement string, age time.Duration, decided *ext.Decided) ext.Invalid {
 	rows, _ := q.rowKeys() // check has parsed the same keys.
-	hashes := hashesOfRead(rows, q.Shared)
+	hashes := append(hashesOfRead(rows, q.Shared), tableHashesOfRows(rows...)...)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	decided.CleanFor = min(decided.CleanFor, r.commits.since(hashes, r.clock))
@@ -130,6 +132,16 @@ func (r *repeatableReads) noteCommit(s *storage.State) {
 	r.apply(s)
 }
 
+// noteXACommit must be called when an XA branch of s has committed its changes of the tables.
+func (r *repeatableReads) noteXACommit(s *storage.State, tables []uint64) {
+	if !r.used.Load() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.applyToTables(changeBy(s), tables)
+}
+
 // noteLockCheck treats a successful check of locks as a commit, because a writer outside of global transactions sends no
 // further request.
 func (r *repeatableReads) noteLockCheck(q *lockRequest, shared int, groups protocol.LockGroups) {
@@ -139,11 +151,25 @@ func (r *repeatableReads) noteLockCheck(q *lockRequest, shared int, groups proto
 	}
 }
 
+func changeBy(s *storage.State) readset.Change {
+	return readset.Change{Writer: sequenceOf(s.XID), Inside: sequenceOf(s.Global.Labels.Get(storage.LabelInside))}
+}
+
+// applyToTables records that any row of the tables may have changed. The caller holds r.mu.
+func (r *repeatableReads) applyToTables(change readset.Change, tables []uint64) {
+	r.commits.note(tables, r.clock)
+	r.validator.ApplyToAll(change, func(row storage.RowKey) bool { return intersect(tables, tableHashesOfRows(row)) })
+}
+
 // apply records the changes of s. The caller holds r.mu.
 func (r *repeatableReads) apply(s *storage.State) {
-	change := readset.Change{Writer: sequenceOf(s.XID), Inside: sequenceOf(s.Global.Labels.Get(storage.LabelInside))}
+	change := changeBy(s)
 	for i := range s.Branches {
 		b := &s.Branches[i]
+		if changesUnderXA(b) {
+			_, tables := r.xaWrites(s, b)
+			r.applyToTables(changeBy(s), tables)
+		}
 		hashes := appendChangedRows(nil, b)
 		r.commits.note(hashes, r.clock)
 		if len(hashes) == 0 || !r.validator.HasRows() {

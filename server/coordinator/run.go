@@ -145,6 +145,9 @@ func (l *lane) decide() bool {
 func (l *lane) submit() error {
 	r := &l.run
 	c := l.c
+	if c.tracksReads() {
+		c.noteXACommits(r.state, r.folded.next)
+	}
 	if !c.sharesStore() && releasesLocks(r.folded.batch) {
 		// Record the rows that this Batch releases before it is submitted, so that
 		// the checks for dirty reads and lost updates never find a row unlocked but

@@ -40,12 +40,32 @@ func (c *splitCommits) noteBranch(transaction int64, b *storage.Branch, now time
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // The store has accepted the lock key.
-		if c.next == len(c.recent) {
-			c.recent = append(c.recent, branchChange{})
-		}
-		c.recent[c.next] = branchChange{uint64(transaction), uint64(b.ID), resource, maphash.String(dirtySeed, table), changeHash(b, table, pk, offset), now}
-		c.next = (c.next + 1) % releasesPerGeneration
+		c.addRecent(branchChange{uint64(transaction), uint64(b.ID), resource, maphash.String(dirtySeed, table), changeHash(b, table, pk, offset), now})
 		return nil
+	})
+}
+
+// addRecent must be called with mu held.
+func (c *splitCommits) addRecent(change branchChange) {
+	if c.next == len(c.recent) {
+		c.recent = append(c.recent, branchChange{})
+	}
+	c.recent[c.next] = change
+	c.next = (c.next + 1) % releasesPerGeneration
+}
+
+// noteXACommit records that the XA branch b has committed, later than its transaction's changes of the rows.
+func (c *splitCommits) noteXACommit(transaction int64, b *storage.Branch, rows []uint64, clock func() time.Time) {
+	if len(rows) == 0 {
+		return
+	}
+	table := xaTable(b.ResourceID)
+	c.note(appendPairs(nil, rows, table), clock)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.addRecent(branchChange{
+		transaction: uint64(transaction), branch: uint64(b.ID), committedAt: clock(),
+		resource: maphash.String(dirtySeed, b.ResourceID), table: maphash.String(dirtySeed, table),
 	})
 }
 

@@ -77,6 +77,9 @@ func InPhaseTwo(status protocol.GlobalStatus) bool {
 	return p == committing || p == rollingBack
 }
 
+// Committing reports whether a transaction with this status commits, or has committed.
+func Committing(status protocol.GlobalStatus) bool { return phaseOfStatus(status) == committing }
+
 // Unawaited reports whether no client is waiting for the transaction's remaining steps. That is the case in an
 // asynchronous commit: the decision has released all locks, and the caller already has its reply.
 func Unawaited(s *storage.State) bool {

@@ -7,12 +7,14 @@
 package exec
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
+	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 )
 
 // Source holds the configuration and the caches that all connections of one data source share.
@@ -35,6 +37,14 @@ type Source struct {
 	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is
 	// never set under CommittedReads, which refuses such queries instead.
 	warnedOfReplica atomic.Bool
+}
+
+// Join connects the data source to its XA half.
+func (s *Source) Join(link *hybrid.Link) {
+	if s.CommittedReads {
+		s.BesideXA = true
+		link.CheckBranch = func(ctx context.Context, b hybrid.Branch) error { return s.locks.CheckXABranch(ctx, &s.Config, b) }
+	}
 }
 
 // forgetSchema clears the cached definitions of tables and functions.

@@ -1,8 +1,6 @@
-// Package readset is the coordinator's memory of the values that open transactions
-// have read under preset 2, a set of optional safety checks in the SDK. It prevents
-// lost updates without read locks: a transaction may overwrite a value only if that
-// is still the value it read. Rows and values are represented by fingerprints,
-// 64-bit hashes that the client computes.
+// Package readset is the coordinator's memory of the values that open transactions have read. It prevents lost updates
+// without read locks: a transaction may overwrite a value only if that is still the value it read. Rows and values are
+// represented by fingerprints, 64-bit hashes that the client computes.
 //
 // For example, a transaction reads n = 100, and another transaction then commits n =
 // 70. The first transaction's "SET n = 110" is refused, because the row's old value
@@ -58,6 +56,9 @@ type Caller struct {
 	Repeatable bool
 	// Contended is the result of Validator.Contended for the caller's query.
 	Contended bool
+	// XAWrote reports whether an XA branch may have committed a change of a table, at or after the time since. It may be
+	// nil if there are no XA branches.
+	XAWrote func(table string, since int64) bool
 	// Resources lists the resource ids of the database: first the id that the caller
 	// uses, and then its aliases, the ids under which other clients know the same
 	// database. It must not be empty.

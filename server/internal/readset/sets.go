@@ -24,7 +24,7 @@ type setEdit struct {
 func (k *writeCheck) checkSetEdit(w ext.RowWrite, wasRead bool) *ext.StaleWrite {
 	_, search := findByAlias(k.tx.lookups, k.caller, w.Search)
 	inserts := len(w.KeysBefore) == 0
-	removesNewRow := search.query != "" && !wasRead && k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), k.caller.Transaction)
+	removesNewRow := search.query != "" && !wasRead && k.writers.othersWrote(k.caller, string(w.LockKey), k.caller.Transaction)
 	if !inserts && !removesNewRow {
 		return nil
 	}

@@ -157,6 +157,16 @@ func (v *Validator) Apply(c Change) {
 	}
 }
 
+// ApplyToAll is like Apply for each watched row that mayHaveChanged selects. c.Row is ignored.
+func (v *Validator) ApplyToAll(c Change, mayHaveChanged func(storage.RowKey) bool) {
+	for row := range v.watches {
+		if mayHaveChanged(row) {
+			c.Row = row
+			v.Apply(c)
+		}
+	}
+}
+
 func (w watch) describe(c Change) ext.Invalid {
 	resource, table, pk := c.Row.Split()
 	text := fmt.Sprintf("row %.100s:%.100s of %.200s has changed since this transaction read it with [%s]",

@@ -28,6 +28,8 @@ type branchUndo struct {
 	// a retried request is not applied twice.
 	accepted []string
 	reverted bool
+	// xa is set for an XA branch.
+	xa XAWrites
 }
 
 // CheckWrites checks a branch's writes against the transaction's reads, and returns the first write that could lose an
@@ -35,6 +37,9 @@ type branchUndo struct {
 //
 // The transaction must hold the rows' global locks, which proves that their old values are committed.
 func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.StaleWrite) {
+	if stale := m.checkUnlisted(c, writes.Unlisted); stale != nil {
+		return stale
+	}
 	if m.incomplete(c.Transaction) {
 		return m.checkIncomplete(c.Transaction, writes.Rows)
 	}
@@ -59,7 +64,7 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.
 	}
 	if firstStale == nil {
 		undo.accepted = append(undo.accepted, writes.RequestKey)
-		m.grow(t, entryBytes+len(writes.RequestKey))
+		m.grow(t, entryBytes+len(writes.RequestKey)+undo.xa.add(writes))
 		return nil
 	}
 	m.Revert(c.Transaction, writes.Branch)
@@ -145,7 +150,7 @@ func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 			w.Columns[i].Overwrites = true
 		}
 	}
-	othersWrote := k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), r.readAfter)
+	othersWrote := k.writers.othersWrote(k.caller, string(w.LockKey), r.readAfter)
 	r.resolveAliases(w, !k.hasAliases && !othersWrote)
 	stale := r.staleColumn(w, othersWrote)
 	r.apply(w)

@@ -124,6 +124,7 @@ func newCheckRead(s *strategy.Step) ext.CheckRead {
 // addTable adds the fingerprints of t's rows, and the lookups, to the request. A row that the local transaction has
 // changed goes to r.rereads instead. A row that it has inserted needs no protection, and is left out.
 func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
+	t.Selection.Locks.NoteLoaded(t.Table, t.Columns, t.Rows)
 	changes := t.Selection.Journal
 	table := ext.TableRead{Table: cmp.Or(t.Table.Root, t.Table.FullName())}
 	table.Lookups = slices.DeleteFunc(lookups, func(pair [2]uint64) bool {

@@ -46,6 +46,8 @@ type Source struct {
 	// CommittedReads refuses a branch that overwrites a value that has changed since its global transaction read it.
 	// Without LockReads it also protects the queries; see ChoosesProtection.
 	CommittedReads bool
+	// BesideXA is true if the data source also runs XA branches, whose writes are checked against its queries.
+	BesideXA bool
 	// OnlyAT is true if the adapter cannot run branches under XA.
 	OnlyAT bool
 	// EmptyLocks is an empty set of locks that carries the settings for formatting lock keys. Copy it to start a new

@@ -2,6 +2,7 @@ package rowlock
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"sync"
 
@@ -136,14 +137,14 @@ func (l *Locker) readOf(key readKey) rowRead {
 }
 
 // checkLocalReads implements CheckWrites for the values that RememberRead has recorded.
-func (l *Locker) checkLocalReads(ctx context.Context) error {
+func (l *Locker) checkLocalReads(ctx context.Context, writes iter.Seq[ext.RowWrite]) error {
 	if !l.shared.reads.hasReader(l.xid()) {
 		return nil
 	}
 	l.noteTriggers()
 	l.readsAfterCommit = map[readKey]rowRead{}
 	own := ownChanges{locker: l}
-	for w := range l.journal.RowWrites(map[uint64]bool{}) {
+	for w := range writes {
 		stale := l.checkLocalRead(ctx, w, &own)
 		if own.err != nil {
 			return own.err

@@ -32,6 +32,7 @@ import (
 type Shared struct {
 	held         heldRows
 	reads        localReads
+	loaded       loadedRows
 	speculations speculations
 	advisor      advisor
 	// exclusiveUntil is the Unix time, in nanoseconds, until which explicit transactions take no shared locks; see
@@ -46,7 +47,7 @@ type Shared struct {
 type Locker struct {
 	shared  *Shared
 	source  *config.Source
-	session *session.Session
+	session *session.Session // nil in CheckXABranch
 	journal *journal.Journal
 	tx      txstate.View
 

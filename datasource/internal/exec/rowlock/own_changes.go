@@ -151,8 +151,8 @@ func (o *ownChanges) records(ctx context.Context) (records []*undolog.Stored, co
 		records, complete, err = l.source.UndoLog.All(ctx, s, l.xid())
 		return err
 	}
-	mayHaveOldSnapshot := l.session.Caps.ScanLocks && !l.tx.Implicit()
-	if mayHaveOldSnapshot || l.session.Path() != "" { // another role may not see undo_log
+	// InnoDB's snapshot (ScanLocks) may be too old, and another role (Path) may not see undo_log.
+	if l.session == nil || l.session.Caps.ScanLocks && !l.tx.Implicit() || l.session.Path() != "" {
 		err = l.source.Side.Try(ctx, read)
 	} else {
 		err = read(l.session)

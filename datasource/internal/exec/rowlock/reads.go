@@ -83,8 +83,8 @@ func (l *Locker) hasReadChangedTable() bool {
 	h := &l.shared.held
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, c := range l.journal.Changes() {
-		if h.readTables.Get(readTable{l.xid(), cmp.Or(c.Table.Root, c.Table.FullName())}) {
+	for _, table := range l.journal.Tables() {
+		if h.readTables.Get(readTable{l.xid(), cmp.Or(table.Root, table.FullName())}) {
 			return true
 		}
 	}
@@ -121,7 +121,7 @@ func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
 	if !l.source.CommittedReads {
 		return nil
 	}
-	if err := l.checkLocalReads(ctx); err != nil {
+	if err := l.checkLocalReads(ctx, l.journal.RowWrites(map[uint64]bool{})); err != nil {
 		return err
 	}
 	if l.source.Optional.ReadTracker == nil {
@@ -148,7 +148,7 @@ func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[u
 	columns := 0
 	for row := range l.journal.RowWrites(inserted) {
 		if columns >= maxColumnsPerCheck {
-			if err := l.sendWrites(ctx, branchID, rows); err != nil {
+			if err := l.sendWrites(ctx, ext.CheckWrites{Branch: branchID, Rows: rows}); err != nil {
 				return err
 			}
 			rows = nil
@@ -160,7 +160,7 @@ func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[u
 		rows = append(rows, row)
 		columns += sizeInColumns(row)
 	}
-	return l.sendWrites(ctx, branchID, rows)
+	return l.sendWrites(ctx, ext.CheckWrites{Branch: branchID, Rows: rows})
 }
 
 // sizeInColumns estimates the space that a row needs in a request, measured in columns.
@@ -174,11 +174,13 @@ func sizeInColumns(row ext.RowWrite) int {
 
 // sendWrites sends one ext.CheckWrites request. If the coordinator does not support it, an overwrite is refused if the
 // transaction has made a tracked read from a table that it changes.
-func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowWrite) error {
-	if len(rows) == 0 {
+func (l *Locker) sendWrites(ctx context.Context, request ext.CheckWrites) error {
+	rows := request.Rows
+	if len(rows)+len(request.XATables) == 0 {
 		return nil
 	}
-	request := ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows, Aliases: true}
+	request.RequestKey = rand.Text()
+	request.Aliases = true
 	stale, err := l.source.Optional.ReadTracker.CheckWrites(ctx, l.xid(), l.source.ResourceID, request)
 	if errors.Is(err, errors.ErrUnsupported) {
 		firstOverwrite := slices.IndexFunc(rows, ext.RowWrite.Overwrites)

@@ -3,6 +3,7 @@ package strategy
 import (
 	"context"
 
+	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
@@ -61,6 +62,7 @@ type RowLocks interface {
 	RegisterDuring(ctx context.Context, keys lockkey.Set, work func())
 	ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool) (release func(), _ error)
 	NoteRead(table string)
+	NoteLoaded(table *schema.Table, columns []schema.Column, rows []image.Row)
 	NoteSharedRead(table *schema.Table)
 	RememberRead(read ext.CheckRead, exposed bool)
 
