@@ -353,7 +353,7 @@ func TestALostRegistration(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // with the fake clock no response is late, which would also cause a retry
 				tc := startTC(t)
 				tc.java = test.java
-				c := open(t, client.Config{}, tc)
+				c := open(t, tc.config(), tc)
 				hangUpOnce(tc)
 				err := c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 					id, err := c.RM().RegisterBranch(ctx, rm.Registration{

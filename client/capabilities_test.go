@@ -19,7 +19,7 @@ func TestANodeIsAskedOnlyForWhatItLists(t *testing.T) {
 		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Head{"qiao": "1", "qiao-capabilities": "future,reserve"}}, is
 	})
 	c := open(t, client.Config{}, tc).RM()
-	require.Equal(t, ext.Client, ext.ParseHello(requests[*protocol.RegisterRM](tc)[0].Head).Capabilities)
+	require.Equal(t, ext.Client|ext.CanKeepAlive, ext.ParseHello(requests[*protocol.RegisterRM](tc)[0].Head).Capabilities)
 	require.False(t, c.(rm.LockSharer).SharesLocks(t.Context()))
 	require.ErrorIs(t, c.(rm.TableChecker).CheckTables(t.Context(), "h:1:2", "db", nil), rm.ErrNoTableLocks)
 	require.Empty(t, requests[*protocol.GlobalLockQuery](tc))

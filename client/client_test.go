@@ -441,7 +441,7 @@ func TestCommitTellsTheTrueStatus(t *testing.T) {
 func TestACommitAfterTheTimeoutOnJava(t *testing.T) {
 	tc := startTC(t)
 	tc.java = true
-	c := open(t, client.Config{}, tc)
+	c := open(t, tc.config(), tc)
 	for status, is := range map[protocol.GlobalStatus]error{
 		protocol.StatusBegin:              tm.ErrTimedOut, // the transaction is about to be rolled back
 		protocol.StatusTimeoutRollbacking: tm.ErrTimedOut,

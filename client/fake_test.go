@@ -195,6 +195,14 @@ func (tc *fakeTC) extension() map[string]string {
 	return map[string]string{protocol.HeadLevel: protocol.Level}
 }
 
+// config returns the Config that a program needs for this kind of coordinator.
+func (tc *fakeTC) config() client.Config {
+	if tc.java {
+		return client.Config{Without: client.CheckedCommits}
+	}
+	return client.Config{}
+}
+
 // requests returns the requests of type M that the node has received.
 func requests[M protocol.Message](tc *fakeTC) (found []rpc.Request) {
 	tc.mu.Lock()

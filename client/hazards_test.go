@@ -105,6 +105,7 @@ func TestHazardsAreNotSentToOlderNodes(t *testing.T) {
 		tc.start()
 		var lines warningCounter
 		c := open(t, lines.config(), tc)
+		lines.Store(0) // the warning of Seata's coordinator
 		hazard.Report(t.Context(), lateWriteAt(tc))
 		require.NoError(t, c.Close(t.Context()))
 		require.Empty(t, requests[*protocol.GlobalLockQuery](tc))

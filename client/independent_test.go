@@ -29,7 +29,7 @@ func namedTC(t *testing.T, names ...string) *fakeTC {
 			return answer{message: &protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, head: ext.Identified{Names: name}.Head()}, true
 		}
 		_, is := r.Message.(*protocol.RegisterTM)
-		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanIdentify}.Head()}, is
+		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanWarn | ext.CanIdentify}.Head()}, is
 	})
 	return tc
 }
@@ -52,27 +52,35 @@ func begins(tc *fakeTC) int { return len(requests[*protocol.GlobalBegin](tc)) }
 // A transaction can begin before a slow node has identified its coordinator.
 func TestATransactionThatBeganOnIndependentCoordinatorsIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := namedTC(t, "a"), namedTC(t, "b")
-		for _, tc := range []*fakeTC{a, b} {
+		first, second := namedTC(t, "a"), namedTC(t, "b")
+		for _, tc := range []*fakeTC{first, second} {
 			identify := tc.script
 			tc.on(func(r rpc.Request) (answer, bool) {
+				a, handled := identify(r)
+				if !handled {
+					a = tc.succeed(r)
+				}
+				var delay time.Duration
 				if ext.OpOf(r.Head) == ext.OpIdentify {
-					time.Sleep(2 * time.Second)
+					delay = 2 * time.Second
+				} else if _, begins := r.Message.(*protocol.GlobalBegin); begins {
+					delay = 5 * time.Second
+				} else {
+					return a, true
 				}
-				if _, begin := r.Message.(*protocol.GlobalBegin); begin {
-					time.Sleep(5 * time.Second)
-				}
-				return identify(r)
+				conn := tc.connection()
+				time.AfterFunc(delay, func() { _ = conn.Reply(r, a.message, a.head) })
+				return answer{}, true
 			})
 		}
 		cfg, log := loggingConfig()
-		c := open(t, cfg, a, b)
+		c := open(t, cfg, first, second)
 		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, strings.Count(log.String(), "belong to independent coordinators"))
 		require.NoError(t, c.Close(t.Context()))
 		reported := 0
-		for _, r := range append(requests[*protocol.GlobalLockQuery](a), requests[*protocol.GlobalLockQuery](b)...) {
+		for _, r := range append(requests[*protocol.GlobalLockQuery](first), requests[*protocol.GlobalLockQuery](second)...) {
 			if report := ext.ParseReportHazard(r.Head); report.Kind == ext.HazardTwoCoordinators {
 				reported += report.Count
 			}
@@ -152,8 +160,10 @@ func TestOneCoordinatorIsNotTakenForTwo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cfg, log := loggingConfig()
+				other := second(t)
+				cfg.Without = other.config().Without
 				start := time.Now()
-				c := open(t, cfg, namedTC(t, "a"), second(t))
+				c := open(t, cfg, namedTC(t, "a"), other)
 				runMany(t, c)
 				require.Zero(t, time.Since(start))
 				time.Sleep(time.Minute)

@@ -42,7 +42,8 @@ func TestASlowBeginIsSentOnce(t *testing.T) {
 			tc.on(func(r rpc.Request) (answer, bool) {
 				_, begins := r.Message.(*protocol.GlobalBegin)
 				if begins {
-					time.AfterFunc(1500*time.Millisecond, func() { _ = conn.Reply(r, tc.succeed(r).message, nil) })
+					begun := tc.succeed(r)
+					time.AfterFunc(1500*time.Millisecond, func() { _ = conn.Reply(r, begun.message, begun.head) })
 				}
 				return answer{}, begins
 			})

@@ -141,7 +141,8 @@ func TestFailFastWaitsForAnElection(t *testing.T) {
 		synctest.Wait()
 		leader.stop()
 		follower.on(func(r rpc.Request) (answer, bool) { // a follower holds requests until it knows a leader
-			time.AfterFunc(10*time.Second, func() { _ = follower.connection().Reply(r, follower.succeed(r).message, nil) })
+			held := follower.succeed(r)
+			time.AfterFunc(10*time.Second, func() { _ = follower.connection().Reply(r, held.message, held.head) })
 			follower.on(nil)
 			return answer{}, true
 		})

@@ -18,23 +18,20 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
+// startWrite starts a write of code that has joined the transaction with nothing but its XID.
 func startWrite(ctx context.Context, t *testing.T) *inflight.Op {
 	op, err := inflight.StartWrite(xid.FromContext(ctx), "the credit")
 	require.NoError(t, err)
 	return op
 }
 
-// startJoinedWrite starts a write in a handler that has joined the transaction of ctx, and runs in the same process.
-func startJoinedWrite(ctx context.Context, t *testing.T) *inflight.Op {
-	_, scope := inflight.Enter(ctx, ext.Call{XID: xid.FromContext(ctx)})
-	op, err := scope.StartWrite(xid.FromContext(ctx), "the credit")
-	require.NoError(t, err)
-	return op
-}
-
 func TestWorkThatTheFunctionLeavesRunningPreventsTheCommit(t *testing.T) {
 	for want, start := range map[string]func(context.Context, *testing.T) *inflight.Op{
-		"the credit was still running": startWrite,
+		"the credit was still running": func(ctx context.Context, t *testing.T) *inflight.Op {
+			op, err := inflight.ScopeOf(ctx).StartWrite(xid.FromContext(ctx), "the credit")
+			require.NoError(t, err)
+			return op
+		},
 		"the call POST /credit was still running": func(ctx context.Context, _ *testing.T) *inflight.Op {
 			return inflight.StartCall(ctx, "POST /credit")
 		},
@@ -53,7 +50,7 @@ func TestWorkThatTheFunctionLeavesRunningPreventsTheCommit(t *testing.T) {
 	}
 }
 
-// The function is not to blame for the work of a handler in the same process, so the commit waits for that work.
+// The commit waits for the work of other code in this process that has joined the transaction, such as a handler.
 func TestCommitAwaitsWork(t *testing.T) {
 	finish := func(op *inflight.Op, err error) { time.AfterFunc(time.Second, func() { op.Done(err) }) }
 	for name, c := range map[string]struct {
@@ -64,18 +61,18 @@ func TestCommitAwaitsWork(t *testing.T) {
 	}{
 		"a write": {
 			takes: time.Second + inflight.QuietPeriod, logged: "wait for its goroutines",
-			work: func(ctx context.Context, t *testing.T) { finish(startJoinedWrite(ctx, t), nil) },
+			work: func(ctx context.Context, t *testing.T) { finish(startWrite(ctx, t), nil) },
 		},
 		"a write that fails beside one that hangs": {
 			takes: time.Second, errs: []error{tm.ErrRollbackOnly, errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				startJoinedWrite(ctx, t)
-				finish(startJoinedWrite(ctx, t), errBusiness)
+				startWrite(ctx, t)
+				finish(startWrite(ctx, t), errBusiness)
 			},
 		},
 		"a write that hangs": {
 			takes: tm.DefaultTimeout, errs: []error{tm.ErrTimedOut},
-			work: func(ctx context.Context, t *testing.T) { startJoinedWrite(ctx, t) },
+			work: func(ctx context.Context, t *testing.T) { startWrite(ctx, t) },
 		},
 		"a failure that the function has seen": {
 			work: func(ctx context.Context, t *testing.T) { startWrite(ctx, t).Done(errBusiness) },
@@ -83,11 +80,11 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"the goroutine's next write": {
 			takes: 2*time.Second + time.Millisecond, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				first := startJoinedWrite(ctx, t)
+				first := startWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
 					first.Done(nil)
 					<-time.After(time.Millisecond)
-					finish(startJoinedWrite(ctx, t), errBusiness)
+					finish(startWrite(ctx, t), errBusiness)
 				})
 			},
 		},
@@ -101,7 +98,7 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"a write that adds a hook": {
 			takes: time.Second + inflight.QuietPeriod, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
-				op := startJoinedWrite(ctx, t)
+				op := startWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
 					tm.AddHook(ctx, tm.Hook{BeforeCommit: func(ctx context.Context, _ tm.Info) { tm.SetRollbackOnly(ctx, errBusiness) }})
 					op.Done(nil)
@@ -142,7 +139,7 @@ func TestTheCallersDeadlineEndsTheWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := tm.New(newRecorder()).Run(ctx, tm.Options{}, func(ctx context.Context) error { startJoinedWrite(ctx, t); return nil })
+		err := tm.New(newRecorder()).Run(ctx, tm.Options{}, func(ctx context.Context) error { startWrite(ctx, t); return nil })
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.ErrorContains(t, err, "the credit was still running")
 	})

@@ -165,8 +165,9 @@ type Config = carry.Policy
 // In a transaction, the reply waits for the functions started with tm.Go, and
 // carries a receipt that lists the handler's work. For that purpose, next gets a
 // wrapped ResponseWriter, which buffers a small reply until next returns or flushes.
-// If another middleware has already wrapped the writer, it is wrapped again only in
-// a checked transaction, that is, if the commit requires matching receipts.
+// If another middleware has already wrapped the writer, it is wrapped again unless the
+// caller is Seata's client, which reads no receipts. The wrapper's method Unwrap
+// returns the other middleware's writer.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, in, err := cfg.Serve(r.Context(), carry.Headers(r.Header))

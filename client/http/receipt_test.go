@@ -20,6 +20,7 @@ import (
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -268,16 +269,44 @@ func TestRepliesStayTheSame(t *testing.T) {
 	}
 }
 
-func TestAnUncheckedHandlerKeepsItsMiddlewaresWriter(t *testing.T) {
-	type own struct{ nethttp.ResponseWriter }
-	ctx, tx := carrytest.Begin(t, false)
+// ownWriter is the ResponseWriter of an application's middleware.
+type ownWriter struct{ nethttp.ResponseWriter }
+
+func listenBehindMiddleware(t *testing.T, handler nethttp.HandlerFunc) string {
+	inner := joined(handler)
+	return listen(t, nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) { inner.ServeHTTP(&ownWriter{w}, r) }))
+}
+
+func TestAHandlerOfSeatasCallerKeepsItsMiddlewaresWriter(t *testing.T) {
+	ctx, tx := carrytest.Begin(t, true)
+	seata := roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+		r = r.Clone(r.Context())
+		r.Header.Set(xid.Key, xid.FromContext(ctx))
+		return nethttp.DefaultTransport.RoundTrip(r)
+	})
 	serve := func(fn carrytest.Func) string {
-		inner := joined(func(w nethttp.ResponseWriter, r *nethttp.Request) { handle(fn, "ok")(w.(*own), r) })
-		return listen(t, nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) { inner.ServeHTTP(&own{w}, r) }))
+		return listenBehindMiddleware(t, func(w nethttp.ResponseWriter, r *nethttp.Request) { handle(fn, "ok")(w.(*ownWriter), r) })
 	}
-	require.NoError(t, put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, serve(tx.Write))(ctx))
-	assert.Equal(t, "orphan known", tx.Branches())
-	assert.Error(t, put(ours, serve(func(ctx context.Context) error {
+	require.NoError(t, put(seata, serve(tx.Write))(t.Context()))
+	assert.Equal(t, "unverified", tx.Branches())
+	assert.Error(t, put(seata, serve(func(ctx context.Context) error {
 		return tm.Go(ctx, func(context.Context) error { return carrytest.ErrRefused })
-	}))(ctx))
+	}))(t.Context()))
+}
+
+func TestAHandlerThatGivesAReceiptUnwrapsItsMiddlewaresWriter(t *testing.T) {
+	for _, checked := range []bool{false, true} {
+		ctx, tx := carrytest.Begin(t, checked)
+		serve := func(fn carrytest.Func) string {
+			return listenBehindMiddleware(t, func(w nethttp.ResponseWriter, r *nethttp.Request) {
+				assert.IsType(t, new(ownWriter), w.(interface{ Unwrap() nethttp.ResponseWriter }).Unwrap())
+				handle(fn, "ok")(w, r)
+			})
+		}
+		require.NoError(t, put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, serve(tx.Write))(ctx))
+		assert.Equal(t, "orphan known", tx.Branches())
+		assert.Error(t, put(ours, serve(func(ctx context.Context) error {
+			return tm.Go(ctx, func(context.Context) error { return carrytest.ErrRefused })
+		}))(ctx))
+	}
 }

@@ -53,7 +53,7 @@ func StartCall(ctx context.Context, what string) *Op {
 	op := &Op{initiator: findInitiator(xid.Active(ctx)), owner: ScopeOf(ctx), description: what, kind: callOp}
 	op.AbortsWith(ctx.Err)
 	if op.initiator != nil && !op.initiator.admitOp(op) {
-		return nil // the scope is sealed or ignores calls, so the call runs without being tracked
+		return nil // the scope is sealed, so the call runs without being tracked
 	}
 	op.addToHandler()
 	return op

@@ -41,21 +41,28 @@ func TestAnActionInAGoroutineThatNobodyWaitsFor(t *testing.T) {
 	for name, c := range map[string]struct {
 		compensable bool
 		result      error
-		want        string
+		// inTime is true if a hook of the commit waits for the action. Otherwise the action runs until the rollback.
+		inTime bool
+		want   string
 	}{
-		"a try": {false, nil, "confirm"}, "a try fails": {false, errSoldOut, "cancel"}, "a call fails": {true, errSoldOut, "cancel"},
+		"a try":                     {false, nil, false, "cancel"},
+		"a call":                    {true, nil, false, "cancel"},
+		"a try that ends in time":   {false, nil, true, "confirm"},
+		"a try that fails in time":  {false, errSoldOut, true, "cancel"},
+		"a call that fails in time": {true, errSoldOut, true, "cancel"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			qiao := openClient(t, client.Config{})
 			begun := make(chan struct{})
-			committing := make(chan struct{})
+			released := make(chan struct{})
+			ended := make(chan struct{})
 			events := make(chan string, 4)
 			note := func(event string) func(context.Context, int) error {
 				return func(context.Context, int) error { events <- event; return nil }
 			}
 			try := func(context.Context, int) error {
 				close(begun)
-				<-committing
+				<-released
 				events <- "try"
 				return c.result
 			}
@@ -66,16 +73,27 @@ func TestAnActionInAGoroutineThatNobodyWaitsFor(t *testing.T) {
 			})
 			require.NoError(t, err)
 			err = qiao.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { close(committing) }})
-				if c.compensable {
-					go call.Call(ctx, 1)
+				if c.inTime {
+					tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { close(released); <-ended }})
 				} else {
-					go action.Try(ctx, 1)
+					tm.AddHook(ctx, tm.Hook{BeforeRollback: func(context.Context, tm.Info) { close(released) }})
 				}
+				go func() {
+					defer close(ended)
+					if c.compensable {
+						_, _ = call.Call(ctx, 1)
+					} else {
+						_ = action.Try(ctx, 1)
+					}
+				}()
 				<-begun
 				return nil
 			})
-			require.ErrorIs(t, err, c.result)
+			if c.inTime {
+				require.ErrorIs(t, err, c.result)
+			} else {
+				require.ErrorContains(t, err, "was still running when the function or handler returned")
+			}
 			assert.Equal(t, []string{"try", c.want}, []string{<-events, <-events})
 		})
 	}

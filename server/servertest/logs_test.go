@@ -117,9 +117,9 @@ func (c failedRollback) check(t *testing.T) {
 		return errors.New("give up")
 	}))
 	for _, log := range []*syncbuf.Buffer{&ofServer, &ofService} {
-		require.Eventually(t, func() bool { return strings.Contains(log.String(), "table ") }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return strings.Contains(log.String(), c.names) }, time.Minute, time.Millisecond)
+		assert.Contains(t, log.String(), "table ")
 		assert.NotContains(t, log.String(), "private")
-		assert.Contains(t, log.String(), c.names)
 	}
 	require.NotEmpty(t, spans.Ended())
 	for _, span := range spans.Ended() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/txtest"
@@ -84,12 +85,13 @@ func (s *shop) unfenced() work {
 
 func TestMistakesAreFound(t *testing.T) {
 	t.Parallel()
+	const refusedWrite = "the flow fails without any fault: .*a write outside of any global transaction"
 	for name, c := range map[string]struct {
 		work func(*shop) work
 		want string
 	}{
-		"a statement without the context": {func(s *shop) work { return forget(take(s.db)) }, rolledBack + tea + "n is 8, want 10"},
-		"a call without the context":      {func(s *shop) work { return forget(s.overHTTP(take(s.db))) }, rolledBack + tea + "n is 8, want 10"},
+		"a statement without the context": {func(s *shop) work { return forget(take(s.db)) }, refusedWrite},
+		"a call without the context":      {func(s *shop) work { return forget(s.overHTTP(take(s.db))) }, refusedWrite},
 		"a local delete": {func(s *shop) work { return statement(s.plain, "DELETE FROM stock WHERE item = 'tea'") },
 			rolledBack + `  shop.stock, row \(item="tea", n=10.*: missing`},
 		"a local write of only a time": {func(s *shop) work { return statement(s.plain, updateStock("n = n")) }, rolledBack + tea + "touched is"},
@@ -100,13 +102,32 @@ func TestMistakesAreFound(t *testing.T) {
 			rolledBack + tea + "sold_out is .*, want NULL"},
 		"a confirm without a fence": {(*shop).unfenced, "txtest: repeated phase two" + succeeded + tea + "frozen is -2, want 0"},
 		"a cancel without a fence":  {(*shop).unfenced, `with repeated phase two: the flow failed.*\n` + tea + "n is 12, want 10"},
-		"unchecked HTTP":            {func(s *shop) work { return s.overHTTP(take(s.db)) }, "repeated call POST .*/take/.*" + succeeded + tea + "n is 6, want 8"},
-		"unchecked gRPC, second hop": {func(s *shop) work { return s.overHTTP(s.overGRPC(take(s.db))) },
-			"repeated call .*Health/Check" + succeeded + "  shop.movement, .*: unexpected"},
 		"an ignored error": {func(s *shop) work {
 			return func(ctx context.Context, order string) error { _ = take(s.db)(ctx, order); return nil }
 		}, `failed registration of branch stock \(AT, in shop\)` + succeeded + tea + "n is 10, want 8"},
-		"a retried call": {func(s *shop) work {
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openShop(t, sqlite, datasource.AT)
+			assert.Regexp(t, c.want, s.atomic(s.flow(c.work(s))).failures)
+		})
+	}
+}
+
+func TestMistakesThatATurnedOffSafeguardPermitsAreFound(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		without client.Safeguard
+		work    func(*shop) work
+		want    string
+	}{
+		"a statement without the context": {client.StrictWrites, func(s *shop) work { return forget(take(s.db)) }, rolledBack + tea + "n is 8, want 10"},
+		"a call without the context": {client.StrictWrites, func(s *shop) work { return forget(s.overHTTP(take(s.db))) },
+			rolledBack + tea + "n is 8, want 10"},
+		"a repeated HTTP call": {client.CheckedCommits, func(s *shop) work { return s.overHTTP(take(s.db)) },
+			"repeated call POST .*/take/.*" + succeeded + tea + "n is 6, want 8"},
+		"a repeated gRPC call, second hop": {client.CheckedCommits, func(s *shop) work { return s.overHTTP(s.overGRPC(take(s.db))) },
+			"repeated call .*Health/Check" + succeeded + "  shop.movement, .*: unexpected"},
+		"a retried call": {client.CheckedCommits, func(s *shop) work {
 			remote := s.overGRPC(take(s.db))
 			return func(ctx context.Context, order string) error {
 				if remote(ctx, order) == nil {
@@ -117,7 +138,7 @@ func TestMistakesAreFound(t *testing.T) {
 		}, "lost reply of call .*" + succeeded + tea + "n is 6, want 8"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := openShop(t, sqlite, datasource.AT)
+			s := openShopWith(t, sqlite, datasource.AT, client.Config{Without: c.without})
 			assert.Regexp(t, c.want, s.atomic(s.flow(c.work(s))).failures)
 		})
 	}
@@ -130,9 +151,9 @@ func TestAFlowThatProvesNothingFails(t *testing.T) {
 		"set Flow.Run and Flow.Reset": func(f *txtest.Flow) { f.Reset = nil },
 		"changed nothing":             func(f *txtest.Flow) { f.Ignore = []string{"*"} },
 		"without any fault: no":       func(f *txtest.Flow) { f.Run = func(context.Context) error { return errors.New("no") } },
-		"no global transaction":       func(f *txtest.Flow) { f.Run = func(ctx context.Context) error { return take(s.db)(ctx, "1") } },
+		"no global transaction":       func(f *txtest.Flow) { f.Run = func(ctx context.Context) error { return take(s.plain)(ctx, "1") } },
 		`does not restore.*\n.*movement.*\n` + tea + "n is 8, want 10": func(f *txtest.Flow) {
-			assert.NoError(t, f.Reset(t.Context()))
+			assert.NoError(t, f.Reset(datasource.AllowLocal(t.Context())))
 			f.Reset = func(ctx context.Context) error { return exec(ctx, s.db, "DELETE FROM line", "DELETE FROM orders") }
 		},
 	} {
