@@ -29,6 +29,8 @@ type hybridBank struct {
 	db, other *sql.DB
 	// gate, if set, delays the phase two of XA branches.
 	gate atomic.Pointer[commitGate]
+	// untracked makes queries lock their rows, as with a coordinator that does not track reads.
+	untracked atomic.Bool
 }
 
 // commitGate holds back a commit until a query has had to wait for it.
@@ -94,6 +96,9 @@ func (c gatedCoordinator) RegisterResource(ctx context.Context, r rm.Resource) e
 }
 
 func (c gatedCoordinator) TracksReads(ctx context.Context) (bool, error) {
+	if c.bank.untracked.Load() {
+		return false, nil
+	}
 	return c.Coordinator.(capability.ReadTracker).TracksReads(ctx)
 }
 
@@ -194,6 +199,27 @@ func TestAlsoXALosesNoUpdate(t *testing.T) {
 					require.ErrorIs(b, err, tm.ErrLockConflict)
 					assert.Equal(b, 70, b.load(b.Context(), loadFirst))
 				}
+			}
+		}
+	}
+	onHybridBanks(t, tests)
+}
+
+// The load sees the value from before an XA branch that is already prepared, so a global lock does not protect it.
+func TestAlsoXALosesNoUpdateOfAPreparedBranch(t *testing.T) {
+	tests := map[string]func(*hybridBank){}
+	for saveName, saveMode := range map[string]func(context.Context) context.Context{"AT": underAT, "XA": underXA} {
+		for readName, untracked := range map[string]bool{"tracked": false, "locking": true} {
+			tests[readName+" load, save under "+saveName] = func(b *hybridBank) {
+				b.untracked.Store(untracked)
+				err := b.run(func(ctx context.Context) error {
+					b.whileCommitting(func(ctx context.Context) error { return execute(underXA(ctx), b.db, debitFirst) }, func() {
+						assert.Equal(b, 100, b.load(ctx, loadFirst))
+					})
+					return execute(saveMode(ctx), b.db, saveFirst)
+				})
+				require.ErrorIs(b, err, tm.ErrLockConflict)
+				assert.Equal(b, 70, b.load(b.Context(), loadFirst))
 			}
 		}
 	}
