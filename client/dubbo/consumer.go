@@ -35,13 +35,7 @@ type consumerFilter struct {
 // dubbo-go forwards the attachments that a handler received to all the handler's calls, even to calls in another
 // transaction.
 func (f *consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	switch {
-	case !sharesHeaders:
-		ctx = withoutTransactionHeaders(ctx)
-	case next.GetURL().Protocol == constant.TriProtocol:
-		ctx = moveAttachments(ctx, inv)
-		next = isolatedInvoker{next}
-	}
+	ctx = withoutTransactionHeaders(ctx)
 	removeTransaction(inv.Attachments())
 	next = checkedInvoker{next, &f.replies}
 	if xid.Owner(ctx) == "" {

@@ -1,6 +1,6 @@
 // Package dubbo passes a global transaction from a consumer to a provider over dubbo-go, so that the provider's changes
 // commit or roll back with the consumer's. It supports the protocols dubbo (Hessian2) and triple, with unary calls and
-// streams, in dubbo-go 3.3.1 and 3.3.2.
+// streams. It needs dubbo-go 3.3.2 or later.
 //
 // Call [Setup] when the process starts. It applies to every client and server that you create afterwards:
 //

@@ -3,7 +3,6 @@ package dubbo_test
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"regexp"
@@ -17,7 +16,6 @@ import (
 	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/client"
-	"dubbo.apache.org/dubbo-go/v3/cluster/cluster"
 	_ "dubbo.apache.org/dubbo-go/v3/cluster/cluster/failover"
 	_ "dubbo.apache.org/dubbo-go/v3/cluster/loadbalance/random"
 	"dubbo.apache.org/dubbo-go/v3/common"
@@ -32,9 +30,7 @@ import (
 	_ "dubbo.apache.org/dubbo-go/v3/filter/tps"
 	"dubbo.apache.org/dubbo-go/v3/global"
 	"dubbo.apache.org/dubbo-go/v3/protocol"
-	"dubbo.apache.org/dubbo-go/v3/protocol/base"
 	_ "dubbo.apache.org/dubbo-go/v3/protocol/dubbo"
-	"dubbo.apache.org/dubbo-go/v3/protocol/result"
 	_ "dubbo.apache.org/dubbo-go/v3/protocol/triple"
 	_ "dubbo.apache.org/dubbo-go/v3/proxy/proxy_factory"
 	"dubbo.apache.org/dubbo-go/v3/server"
@@ -52,9 +48,6 @@ func TestMain(m *testing.M) {
 		extension.GetProtocol(p.name)
 	}
 	registerExtensions()
-	if constant.Version == "3.3.1" {
-		cluster.SetClusterInterceptor("attachments", func() cluster.Interceptor { return contextAttachments{} })
-	}
 	if os.Getenv(setupVariable) != "" {
 		os.Exit(m.Run())
 	}
@@ -163,7 +156,7 @@ func (p transport) newServer(t *testing.T, address string, opts ...server.Server
 // not enough, because the port opens with the first interface.
 func start(t *testing.T, srv *server.Server, address string, names ...string) {
 	t.Helper()
-	var services []*server.ServiceOptions // dubbo-go 3.3.1 cannot look them up while it serves.
+	var services []*server.ServiceOptions
 	for _, name := range names {
 		services = append(services, srv.GetServiceOptionsByInterfaceName(name))
 	}
@@ -207,26 +200,8 @@ const callTimeout = time.Minute
 // remote calls the test's interface at one address.
 type remote struct{ conn *client.Connection }
 
-// withoutIDL tells dubbo-go that there is no generated code. Over triple, dubbo-go 3.3.1 calls only the methods that it has.
+// withoutIDL tells dubbo-go that there is no generated code.
 type withoutIDL struct{}
-
-func (*withoutIDL) Where()    {}
-func (*withoutIDL) Take()     {}
-func (*withoutIDL) Place()    {}
-func (*withoutIDL) Run()      {}
-func (*withoutIDL) Prepare()  {}
-func (*withoutIDL) Commit()   {}
-func (*withoutIDL) Rollback() {}
-
-// contextAttachments sends the attachments of a call's context. Over dubbo, CallUnary does not do that in dubbo-go 3.3.1.
-type contextAttachments struct{}
-
-func (contextAttachments) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	if attachments, ok := ctx.Value(constant.AttachmentKey).(map[string]any); ok && next.GetURL().Protocol == constant.DubboProtocol {
-		maps.Copy(inv.Attachments(), attachments)
-	}
-	return next.Invoke(ctx, inv)
-}
 
 func (p transport) dial(t *testing.T, address string, opts ...client.ReferenceOption) remote {
 	t.Helper()

@@ -3,7 +3,7 @@ module github.com/qiao-tx/qiao/client/dubbo
 go 1.26.0
 
 require (
-	dubbo.apache.org/dubbo-go/v3 v3.3.1
+	dubbo.apache.org/dubbo-go/v3 v3.3.2
 	github.com/apache/dubbo-getty v1.4.10
 	github.com/apache/dubbo-go-hessian2 v1.12.5
 	github.com/dubbogo/gost v1.14.3
@@ -109,6 +109,3 @@ require (
 )
 
 replace github.com/qiao-tx/qiao => ../..
-
-// Users may keep the required version. This module's own tests run on the newest, and TestWithTheOldestDubboGo repeats them.
-replace dubbo.apache.org/dubbo-go/v3 => dubbo.apache.org/dubbo-go/v3 v3.3.2

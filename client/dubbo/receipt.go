@@ -81,8 +81,8 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 	if protocol == constant.TriProtocol {
 		// For a stream, header and trailer stay empty, because a filter cannot see its reply.
-		header := capture(inv, keyResponseHeader)
-		trailer := capture(inv, keyResponseTrailer)
+		header := capture(inv, constant.ResponseHeaderKey)
+		trailer := capture(inv, constant.ResponseTrailerKey)
 		return func(answer result.Result) error { return call.Done(answer.Error(), *header, *trailer) }
 	}
 	return func(answer result.Result) error {
@@ -97,12 +97,6 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 		return call.Done(err, receiptOf(answer))
 	}
 }
-
-// These attributes tell triple where to store a reply's headers and trailers. dubbo-go 3.3.1 lacks their constants.
-const (
-	keyResponseHeader  = "response-header"
-	keyResponseTrailer = "response-trailer"
-)
 
 // capture returns the map in which triple will store the reply's headers or trailers. It adds the map to inv if the
 // application has not supplied one.

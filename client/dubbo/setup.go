@@ -22,7 +22,7 @@ type App interface {
 }
 
 // Setup makes every Dubbo client and server of the process take part in global transactions. Call it once, before
-// dubbo.NewInstance, dubbo.Load or config.Load:
+// dubbo.NewInstance or dubbo.Load:
 //
 //	q, err := qiao.Connect(ctx, "orders", "127.0.0.1:8091")
 //	qiaodubbo.Setup(q)
@@ -39,7 +39,7 @@ func Setup(app App) { SetupWith(app, Config{}) }
 func SetupWith(app App, cfg Config) {
 	c := &closer{closeApp: sync.OnceFunc(func() { closeAfterHandlers(app) })}
 	register(settings{Config: cfg, app: c})
-	// Wrap the usual protocols now, because dubbo-go 3.3.1 does not lock its registry against a server that is starting.
+	// Wrap the usual protocols now, before a server or client looks them up. editChain wraps any other protocol.
 	c.closeBefore(constant.DubboProtocol)
 	c.closeBefore(constant.TriProtocol)
 	extension.AddCustomShutdownCallback(c.closeApp) // The process may use no protocol.

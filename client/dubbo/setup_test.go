@@ -14,7 +14,6 @@ import (
 
 	"dubbo.apache.org/dubbo-go/v3/client"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
-	_ "dubbo.apache.org/dubbo-go/v3/registry/protocol" // dubbo-go 3.3.1 needs it for its shutdown
 	"dubbo.apache.org/dubbo-go/v3/server"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"

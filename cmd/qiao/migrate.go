@@ -34,7 +34,7 @@ reads. The client has all of the SDK's safeguards.
 
 By default, migrate only prints a diff. Add --write to change the files. On standard
 error, it lists the changes that you must make by hand, with file and line, and the
-commands that complete the migration. If the program uses a dubbo-go older than v3.3.1,
+commands that complete the migration. If the program uses a dubbo-go older than v3.3.2,
 the list also explains the upgrade that Qiao's Dubbo adapter needs.
 
 The program does not need to compile, and nothing is downloaded. Generated files and

@@ -59,16 +59,14 @@ func TestMigrateExplainsTheUpgradeOfDubboGo(t *testing.T) {
 		imports     []string
 		line        int // of the task in go.mod, or 0 if there is none
 		says        string
-		keepsConfig bool
 	}{
-		{"old with config", requires("v3.1.1"), []string{dubboGoConfig}, 2, "raises it to v3.3.1", true},
-		{"old without config", requires("v3.3.0"), []string{dubboGo}, 2, "raises it to v3.3.1", false},
-		{"commit before the release", requires("v3.3.1-0.20250601000000-abcdefabcdef"), []string{dubboGo}, 2, "raises it to v3.3.1", false},
-		{"replaced with an old version", requires("v3.3.1") + "replace " + dubboGo + " => " + dubboGo + " v3.0.4\n", []string{dubboGo}, 3, "replacement", false},
-		{"replaced with a new version", requires("v3.1.1") + "replace " + dubboGo + " => " + dubboGo + " v3.3.2\n", []string{dubboGo}, 0, "", false},
-		{"oldest supported", requires("v3.3.1"), []string{dubboGoConfig}, 0, "", false},
-		{"newest", requires("v3.3.2"), []string{dubboGo}, 0, "", false},
-		{"required only by seata-go", requires("v3.0.4 // indirect"), nil, 0, "", false},
+		{"old", requires("v3.1.1"), []string{dubboGoConfig}, 2, "raises it to v3.3.2"},
+		{"previous", requires("v3.3.1"), []string{dubboGo}, 2, "raises it to v3.3.2"},
+		{"commit before the release", requires("v3.3.2-0.20250601000000-abcdefabcdef"), []string{dubboGo}, 2, "raises it to v3.3.2"},
+		{"replaced with an old version", requires("v3.3.2") + "replace " + dubboGo + " => " + dubboGo + " v3.0.4\n", []string{dubboGo}, 3, "replacement"},
+		{"replaced with a new version", requires("v3.1.1") + "replace " + dubboGo + " => " + dubboGo + " v3.3.2\n", []string{dubboGo}, 0, ""},
+		{"supported", requires("v3.3.2"), []string{dubboGo}, 0, ""},
+		{"required only by seata-go", requires("v3.0.4 // indirect"), nil, 0, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			tasks := migrationOf(t, seataModule(t, c.goMod, c.imports...)).tasksIn("go.mod")
@@ -79,15 +77,23 @@ func TestMigrateExplainsTheUpgradeOfDubboGo(t *testing.T) {
 			require.Len(t, tasks, 1)
 			assert.Equal(t, c.line, tasks[0].Line)
 			assert.Contains(t, tasks[0].Do, c.says)
-			assert.Equal(t, c.keepsConfig, strings.Contains(tasks[0].Do, "do not go on to v3.3.2"), tasks[0].Do)
 		})
 	}
+}
+
+func TestMigrateReportsThePackageConfigOfDubboGo(t *testing.T) {
+	t.Parallel()
+	var instructions []string
+	for _, task := range migrationOf(t, seataModule(t, "", dubboGoConfig)).tasksIn("main.go") {
+		instructions = append(instructions, task.Do)
+	}
+	assert.Contains(t, strings.Join(instructions, "\n"), "needs dubbo-go v3.3.2, which has no such package")
 }
 
 func TestMigrateRecommendsDubboSetup(t *testing.T) {
 	t.Parallel()
 	const setup = "qiaodubbo.Setup(qiaoclient.Client())"
-	dir := seataModule(t, "", dubboGoConfig)
+	dir := seataModule(t, "", dubboGo)
 	report := migrationOf(t, dir)
 	require.Len(t, report.tasksIn("main.go"), 1, "no filter is named, so the task is at the import of dubbo-go")
 	assert.Contains(t, report.tasksIn("main.go")[0].Do, setup)

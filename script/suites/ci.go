@@ -22,9 +22,6 @@ var ciScope = scope{
 		"test/javaclient":                 only("TestUnmodifiedJavaClient", "TestCodecsOfJava"),
 		"test/javatc":                     firstTierOnly,
 
-		// The repetition on the oldest dubbo-go, which has to be compiled first.
-		"client/dubbo": except("TestWithTheOldestDubboGo"),
-
 		// The core's slow repetitions on the oldest and the newest servers.
 		"datasource/at": except(
 			"TestAMigrationGivesATableAnotherKey/oldest_MySQL", "TestInsertsWithoutAKey/oldest_MySQL",

@@ -36,11 +36,10 @@ func (f Finding) sortKey() string {
 // Check applies all rules to the tree, and returns the violations sorted by file and line. module is the tree's module
 // path, and rows is the table of packages. Check returns an error if a file cannot be read or parsed.
 func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
-	t, err := readTree(tree)
+	t, err := readTree(tree, module)
 	if err != nil {
 		return nil, err
 	}
-	t.module = module
 	t.setPackages(rows)
 	t.checkPackages()
 	slices.SortFunc(t.findings, func(a, b Finding) int {
@@ -50,8 +49,8 @@ func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 }
 
 // readTree parses the tree, and applies the rules that look at one file.
-func readTree(tree fs.FS) (*checker, error) {
-	t := &checker{fset: token.NewFileSet(), packages: map[string]*parsedPackage{}}
+func readTree(tree fs.FS, module string) (*checker, error) {
+	t := &checker{module: module, fset: token.NewFileSet(), packages: map[string]*parsedPackage{}}
 	return t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -110,6 +109,9 @@ func (t *checker) readFile(tree fs.FS, name string) error {
 		return err
 	}
 	t.checkText(name, text)
+	if path.Base(name) == "go.mod" {
+		return t.checkReplacements(name, text)
+	}
 	if path.Ext(name) != ".go" {
 		return nil
 	}

@@ -27,7 +27,7 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/client"
 	_ "dubbo.apache.org/dubbo-go/v3/cluster/cluster/failfast" // the cluster of every reference here
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
-	_ "dubbo.apache.org/dubbo-go/v3/filter/generic" // turns a call of $invoke into a generic call
+	"dubbo.apache.org/dubbo-go/v3/filter/generic"
 	hessian "github.com/apache/dubbo-go-hessian2"
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
@@ -67,7 +67,7 @@ type Config struct {
 // comes from its context, where the engine sets it from saga.Config.InvokeTimeout.
 type Invoker struct {
 	cfg Config
-	// references caches the Dubbo references. It maps service names to *genericService.
+	// references caches the Dubbo references. It maps service names to *generic.GenericService.
 	references sync.Map
 	// createLock is held while a reference is created, because dubbo-go does not synchronize that. It is a channel, so
 	// that a waiting call can stop when its context ends.
@@ -115,20 +115,10 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	return toJSONValue(result, 0)
 }
 
-// genericService is a reference for generic calls, whose Invoke dubbo-go fills in. dubbo-go's own type for that is in
-// different packages in 3.3.1 and 3.3.2.
-type genericService struct {
-	Invoke func(ctx context.Context, method string, types []string, args []hessian.Object) (any, error) `dubbo:"$invoke"`
-	name   string
-}
-
-// Reference implements dubbo-go's ReferencedRPCService.
-func (s *genericService) Reference() string { return s.name }
-
 // service returns the reference to the named service, and creates it on first use.
-func (i *Invoker) service(ctx context.Context, name string) (*genericService, error) {
+func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericService, error) {
 	if s, ok := i.references.Load(name); ok {
-		return s.(*genericService), nil
+		return s.(*generic.GenericService), nil
 	}
 	options, known := i.cfg.Services[name]
 	if !known {
@@ -146,7 +136,7 @@ func (i *Invoker) service(ctx context.Context, name string) (*genericService, er
 	}
 	// Another call may have created the reference while this call was waiting for the lock.
 	if s, ok := i.references.Load(name); ok {
-		return s.(*genericService), nil
+		return s.(*generic.GenericService), nil
 	}
 	s, err := i.createReference(name, options)
 	if err != nil {
@@ -158,7 +148,7 @@ func (i *Invoker) service(ctx context.Context, name string) (*genericService, er
 
 // createReference creates a reference, with retries turned off. It recovers from panics, because dubbo-go panics if no provider
 // responds at the reference's URL, or if a required dubbo-go package is not imported.
-func (i *Invoker) createReference(name string, options []client.ReferenceOption) (s *genericService, err error) {
+func (i *Invoker) createReference(name string, options []client.ReferenceOption) (s *generic.GenericService, err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("make the reference: no provider answers, or a part of dubbo-go is not imported: %v", v)
@@ -169,9 +159,9 @@ func (i *Invoker) createReference(name string, options []client.ReferenceOption)
 		return nil, fmt.Errorf("make the client: %w", err)
 	}
 	all := append(slices.Clone(options), client.WithClusterFailFast(), client.WithRetries(0), withConsumerFilter)
-	generic := []client.ReferenceOption{client.WithGeneric(), client.WithSerialization(constant.Hessian2Serialization)}
-	s = &genericService{name: name}
-	if _, err := c.NewService(s, append(generic, all...)...); err != nil {
+	genericCalls := []client.ReferenceOption{client.WithGeneric(), client.WithSerialization(constant.Hessian2Serialization)}
+	s = generic.NewGenericService(name)
+	if _, err := c.NewService(s, append(genericCalls, all...)...); err != nil {
 		return nil, fmt.Errorf("make the reference: %w", err)
 	}
 	return s, nil

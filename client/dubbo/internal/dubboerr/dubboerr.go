@@ -1,14 +1,14 @@
 // Package dubboerr classifies the errors of dubbo-go's calls: whether a call has certainly done no work, and whether an
-// error is a provider's exception. It works with dubbo-go 3.3.1 and 3.3.2.
+// error is a provider's exception.
 package dubboerr
 
 import (
 	"errors"
 	"net"
-	"reflect"
 	"strings"
 
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/dubbo/hessian2"
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 )
@@ -56,13 +56,12 @@ func Exception(err error) (class, message string, ok bool) {
 		return thrown.ExceptionClass, thrown.ExceptionMessage, true
 	case java_exception.DubboGenericException:
 		return thrown.ExceptionClass, thrown.ExceptionMessage, true
+	case *hessian2.GenericException:
+		return thrown.ExceptionClass, thrown.ExceptionMessage, true
+	case hessian2.GenericException:
+		return thrown.ExceptionClass, thrown.ExceptionMessage, true
 	case java_exception.Throwabler:
 		return thrown.JavaClassName(), thrown.Error(), true
 	}
-	// The type hessian2.GenericException cannot be named here, because dubbo-go 3.3.1 lacks it.
-	v := reflect.Indirect(reflect.ValueOf(err))
-	if v.Kind() != reflect.Struct || v.Type().String() != "hessian2.GenericException" {
-		return "", "", false
-	}
-	return v.FieldByName("ExceptionClass").String(), v.FieldByName("ExceptionMessage").String(), true
+	return "", "", false
 }

@@ -14,15 +14,17 @@ const (
 	dubboGoModule = "dubbo.apache.org/dubbo-go/v3"
 	// dubboAdapter is the module of Qiao's adapter for dubbo-go.
 	dubboAdapter = qiaoModule + "/client/dubbo"
-	// oldestDubboGo is the version that the adapter's go.mod requires. It is also the last version with package config.
-	oldestDubboGo = "v3.3.1"
+	// oldestDubboGo is the version that the adapter's go.mod requires.
+	oldestDubboGo = "v3.3.2"
 )
 
 // These are the instructions for a program that passes transactions over Dubbo.
 const (
 	callDubboSetup = `import qiaodubbo "` + dubboAdapter + `", and call qiaodubbo.Setup(qiaoclient.Client()) after qiaoclient.Open ` +
-		"and before config.Load, dubbo.Load or dubbo.NewInstance; it adds Qiao's filters to all clients and servers (docs/dubbo.md)"
+		"and before dubbo.Load or dubbo.NewInstance; it adds Qiao's filters to all clients and servers (docs/dubbo.md)"
 	replaceDubboFilter = "remove this filter, and do not name Qiao's instead, because a list of filters replaces dubbo-go's default filters; " + callDubboSetup
+	replaceDubboConfig = "Qiao's Dubbo adapter needs dubbo-go " + oldestDubboGo + ", which has no such package; import " + dubboGoModule +
+		", and call its Load, SetProviderService and SetConsumerService instead, or build the configuration with its NewInstance"
 )
 
 // findImport returns the first file of m that imports a package of the given module or package path, and the line of that
@@ -56,6 +58,9 @@ func (p *Plan) addDubboTasks(t *tree, m *module) (usesDubbo bool) {
 	if upgrade, needed := t.dubboUpgradeTask(m); needed {
 		p.Left = append(p.Left, upgrade)
 	}
+	if configUser, line := t.findImport(m, dubboGoModule+"/config"); configUser != nil {
+		p.Left = append(p.Left, Left{configUser.name, line, "dubbo-go's package config", replaceDubboConfig})
+	}
 	return true
 }
 
@@ -72,9 +77,6 @@ func (t *tree) dubboUpgradeTask(m *module) (task Left, needed bool) {
 		do += "adding the adapter raises it to " + oldestDubboGo
 	}
 	do += "; that also upgrades dubbo-go's dependencies, so review go.mod and run your tests"
-	if configUser, _ := t.findImport(m, dubboGoModule+"/config"); configUser != nil {
-		do += "; do not go on to v3.3.2, which has deleted the package config that " + configUser.name + " imports"
-	}
 	return Left{path.Join(m.dir, "go.mod"), line, "dubbo-go " + version, do}, true
 }
 

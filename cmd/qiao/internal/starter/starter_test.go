@@ -60,7 +60,7 @@ func TestWhatIsWritten(t *testing.T) {
 			assert.Contains(t, string(mod), "github.com/qiao-tx/qiao v1.2.3\n")
 			assert.NotContains(t, string(mod), "replace")
 			assert.Equal(t, rpc == "dubbo" || rpc == "triple", strings.Contains(string(mod), "client/dubbo v1.2.3\n"))
-			assert.Equal(t, o.usesDubbo(), strings.Contains(string(mod), "dubbo.apache.org/dubbo-go/v3 v3.3.2\n"), "the adapter alone would select 3.3.1")
+			assert.Equal(t, o.usesDubbo(), strings.Contains(string(mod), "dubbo.apache.org/dubbo-go/v3 v3.3.2\n"))
 			readme, err := os.ReadFile(filepath.Join(dir, "README.md"))
 			require.NoError(t, err)
 			assert.Equal(t, rpc == "grpc", strings.Contains(string(readme), "bankpb"))
