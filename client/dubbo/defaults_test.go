@@ -33,6 +33,7 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
@@ -114,7 +115,7 @@ func deliverOne(t *testing.T, db *sql.DB, send func(context.Context) error) erro
 	require.NoError(t, outbox.CreateTables(t.Context(), db, "sqlite"))
 	out, err := outbox.Open(t.Context(), db, "sqlite")
 	require.NoError(t, err)
-	require.NoError(t, out.Put(t.Context(), db, outbox.Message{Topic: "orders"}))
+	require.NoError(t, out.Put(datasource.AllowLocal(t.Context()), db, outbox.Message{Topic: "orders"}))
 	sent := make(chan error, 1)
 	sender, err := outbox.StartRelay(out, outbox.RelayConfig{Send: func(ctx context.Context, _ []outbox.Message) error {
 		sent <- send(ctx)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -36,10 +35,12 @@ type patientStock struct {
 	db *sql.DB
 }
 
-func newPatientStock(t *testing.T, cfg qiao.Config) *patientStock {
-	cfg.Addresses = []string{servertest.Start(t)}
-	cfg.ApplicationID = "stock"
-	c, err := qiao.Open(t.Context(), cfg)
+func newPatientStock(t *testing.T) *patientStock {
+	return newPatientStockWith(t, datasource.Config{})
+}
+
+func newPatientStockWith(t *testing.T, cfg datasource.Config) *patientStock {
+	c, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "stock"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
 	dsn := testenv.SQLite(t)
@@ -51,7 +52,10 @@ func newPatientStock(t *testing.T, cfg qiao.Config) *patientStock {
 		_, err := plain.Exec(statement)
 		require.NoError(t, err)
 	}
-	db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, LockWait: time.Hour})
+	cfg.Driver = "sqlite"
+	cfg.DSN = dsn
+	cfg.LockWait = time.Hour
+	db, err := datasource.Open(t.Context(), c.RM(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
 	return &patientStock{t, c, db}
@@ -137,7 +141,7 @@ func awaitTimeout() { time.Sleep(2 * time.Millisecond) } // there is no event to
 // The consumer times out, falls back and commits. Its abandoned attempt must not write when the row becomes free.
 func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
-		s := newPatientStock(t, qiao.Config{})
+		s := newPatientStock(t)
 		holder := s.hold()
 		attempts := make(chan error, 1)
 		remote := p.dial(t, p.serve(t, &Runner{func(ctx context.Context) error {
@@ -158,8 +162,8 @@ func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
 }
 
 func TestLockWaitsEndBeforeTheConsumersTimeout(t *testing.T) {
-	for _, preset := range []int{0, 1, 2} {
-		s := newPatientStock(t, qiao.Config{Preset: preset})
+	for reads, cfg := range map[string]datasource.Config{"default reads": {}, "LockReads": {Isolation: datasource.LockReads}} {
+		s := newPatientStockWith(t, cfg)
 		s.hold()
 		statements := map[string]carrytest.Func{
 			"autocommit": s.take,
@@ -176,14 +180,12 @@ func TestLockWaitsEndBeforeTheConsumersTimeout(t *testing.T) {
 				_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n - 10 WHERE item = 'hat' AND n >= 10")
 				return err
 			},
-		}
-		if preset > 0 {
-			statements["a query"] = func(ctx context.Context) error {
+			"a query": func(ctx context.Context) error {
 				return s.db.QueryRowContext(ctx, "SELECT n FROM stock WHERE item = 'hat'").Scan(new(int))
-			}
+			},
 		}
 		for name, statement := range statements {
-			assertConflict(t, fmt.Sprint(name, ", preset ", preset), func() error {
+			assertConflict(t, name+", "+reads, func() error {
 				_, buyer := s.begin()
 				return provide(t.Context(), t, "dubbo", map[string]any{xid.Key: buyer.XID(), "timeout": "1000"}, statement)
 			})
@@ -196,7 +198,7 @@ func TestLockWaitsEndBeforeTheConsumersTimeout(t *testing.T) {
 }
 
 func TestAnAttemptDoesNotBeginToWriteAfterTheTimeout(t *testing.T) {
-	s := newPatientStock(t, qiao.Config{})
+	s := newPatientStock(t)
 	attempt := func(more map[string]any, before carrytest.Func) error {
 		_, buyer := s.begin()
 		more[xid.Key] = buyer.XID()
@@ -243,19 +245,15 @@ func TestAProviderThatBeginsTheTransaction(t *testing.T) {
 		require.NoError(t, errors.Join(err, <-committed))
 		assert.Equal(t, 8, s.left())
 	}
-	t.Run("fails in time under preset 2", func(t *testing.T) {
-		s := newPatientStock(t, qiao.Config{})
+	t.Run("fails in time", func(t *testing.T) {
+		s := newPatientStock(t)
 		s.hold()
 		assertConflict(t, "with retries", func() error {
 			return provide(t.Context(), t, "dubbo", map[string]any{"timeout": "2000"}, purchase(s))
 		})
 	})
-	t.Run("keeps waiting under preset 1", func(t *testing.T) {
-		s := newPatientStock(t, qiao.Config{Preset: 1})
-		outwaits(t, s, "100", func(ctx context.Context) error { return s.TM().Run(ctx, tm.Options{}, s.take) })
-	})
 	t.Run("a long job goes on after the time-out", func(t *testing.T) {
-		s := newPatientStock(t, qiao.Config{})
+		s := newPatientStock(t)
 		outwaits(t, s, "1", func(ctx context.Context) error {
 			awaitTimeout()
 			return s.TM().Run(ctx, tm.Options{}, s.take)

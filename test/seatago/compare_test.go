@@ -30,7 +30,6 @@ import (
 var (
 	workloadNames = flag.String("workload", "uncontended,flash-sale,hot-counter,new-order", "workloads of qiao bench app")
 	modeNames     = flag.String("mode", "all", "none, qiao, qiao-counter, java-seata, seata-go; ratios refer to the first")
-	preset        = flag.Int("preset", 2, "the preset of Qiao's services, or 0 for none")
 	duration      = flag.Duration("duration", 5*time.Second, "how long each workload is timed in each mode")
 	warmup        = flag.Duration("warmup", 2*time.Second, "how long it runs before that")
 	delay         = flag.Duration("delay", 0, "the network delay of each round trip to a database or coordinator")
@@ -65,11 +64,11 @@ func BenchmarkOrders(b *testing.B) {
 	file := filepath.Join(b.TempDir(), "seatago.yml")
 	require.NoError(b, os.WriteFile(file, fmt.Appendf(nil, settings, theirs), 0o600))
 	java := javaMode(b, theirs)
-	withCounters := goMode(b, "qiao-counter", orderService{Mode: "at-counter", Coordinator: ours, Preset: *preset})
+	withCounters := goMode(b, "qiao-counter", orderService{Mode: "at-counter", Coordinator: ours})
 	withCounters.Only = []string{"flash-sale", "hot-counter", "shop"}
 	modes, err := appbench.Select([]appbench.Mode{
 		goMode(b, "none", orderService{Mode: "none"}),
-		goMode(b, "qiao", orderService{Mode: "at", Coordinator: ours, Preset: *preset}),
+		goMode(b, "qiao", orderService{Mode: "at", Coordinator: ours}),
 		withCounters,
 		java,
 		goMode(b, "seata-go", orderService{Settings: file}),

@@ -38,7 +38,6 @@ type orderService struct {
 	// Mode is one of appbench.Modes, unless Settings names a configuration file of seata-go.
 	Mode, Settings       string
 	Coordinator, Address string
-	Preset               int
 	Setup                appbench.Setup
 }
 
@@ -69,7 +68,7 @@ func (s orderService) open() (appbench.Service, error) {
 	if s.Settings != "" {
 		return s.openSeataGo()
 	}
-	cfg := client.Config{Addresses: []string{s.Coordinator}, ApplicationID: "orders", Preset: s.Preset}
+	cfg := client.Config{Addresses: []string{s.Coordinator}, ApplicationID: "orders"}
 	modes, err := appbench.Select(appbench.Modes(&cfg), []string{s.Mode})
 	if err != nil {
 		return appbench.Service{}, err

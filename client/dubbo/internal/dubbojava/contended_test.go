@@ -152,9 +152,12 @@ func (s *withStarter) limitedWaitCases() []namedCase {
 		{"Feign", nil, impatientCall("retryingfeign+" + javaHTTP)},
 		{"RestTemplate", nil, impatientCall(javaHTTP)},
 		{"RestClient", nil, impatientCall("restclient+" + javaHTTP)},
-		{"Go over HTTP", s.by.plain, goCall(javaHTTP, time.Second)},
-		{"Go over Dubbo", s.by.plain, goCall(firstJava.dubbo, time.Second)},
-		{"Go over Triple", s.by.plain, goCall(firstJava.triple, time.Second)},
+		{"Go over HTTP", s.by.unchecked, goCall(javaHTTP, time.Second)},
+		{"Go over Dubbo", s.by.unchecked, goCall(firstJava.dubbo, time.Second)},
+		{"Go over Triple", s.by.unchecked, goCall(firstJava.triple, time.Second)},
+		{"Go over HTTP, checked", s.by.checked, goCall(javaHTTP, time.Second)},
+		{"Go over Dubbo, checked", s.by.checked, goCall(firstJava.dubbo, time.Second)},
+		{"Go over Triple, checked", s.by.checked, goCall(firstJava.triple, time.Second)},
 		{"the provider begins", nil, providerBegins(firstJava.dubbo)},
 	}
 	// The reply passes through two services. On a busy machine, a timeout of 1 s is too short for that.
@@ -190,7 +193,7 @@ func (s *withStarter) patientCallerCases() []namedCase {
 		{"Triple", nil, patientCall(firstJava.triple)},
 		{"Feign", nil, patientCall("feign+" + javaHTTP)},
 		{"RestTemplate", nil, patientCall(javaHTTP)},
-		{"Go over HTTP", s.by.plain, goCall(javaHTTP, 0)},
+		{"Go over HTTP", s.by.unchecked, goCall(javaHTTP, 0)},
 		{"an unknown time-out, checked", s.by.checked, func(steps ...step) step { return call(javaHTTP, call(opaqueHTTP, steps...)) }},
 	}, "a patient caller gets its row", longHold, succeeds)
 }
@@ -226,9 +229,9 @@ func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	add("a late reply: Dubbo", nil, rolledBack, inJava(func(at site) step { return impatient(call(dubbo, at.debit, slow)) }))
 	add("a late reply: a further service has queued", nil, rolledBack,
 		inJava(func(at site) step { return impatient(call(dubbo, call(at.java.triple, at.debit), slow)) }))
-	add("a late reply: Go falls back", s.by.plain, rolledBack,
+	add("a late reply: Go falls back", s.by.unchecked, rolledBack,
 		only(func(at site) step { return orElse(within(2*time.Second, call(javaHTTP, at.debit, slow)), at.sell) }))
-	add("a late reply: the service that has queued is still working", s.by.plain, rolledBack, only(func(at site) step {
+	add("a late reply: the service that has queued is still working", s.by.unchecked, rolledBack, only(func(at site) step {
 		return orElse(within(2*time.Second, call(javaHTTP, call(at.java.triple, local(at.debit, slow)))), at.sell)
 	}))
 	add("a timely reply is not rolled back", nil, succeeds,

@@ -162,7 +162,7 @@ func generatePurchase(seed uint64, by initiators) purchase {
 	millis := pick(r, 100, 400, 400, 700, 1500, 2500) * (85 + r.IntN(31)) / 100
 	p := purchase{hold: time.Duration(millis) * time.Millisecond, holderRollsBack: r.IntN(3) == 0}
 	initiator := pick(r, "Java", "Java", "Java", "a Dubbo provider", "a Dubbo provider", "Go", "Go", "Go, checked")
-	p.manager = map[string]*tm.Manager{"Go": by.plain, "Go, checked": by.checked}[initiator]
+	p.manager = map[string]*tm.Manager{"Go": by.unchecked, "Go, checked": by.checked}[initiator]
 	p.name = fmt.Sprintf("seed %d, begun by %s, held for %v (the holder rolls back: %t)", seed, initiator, p.hold, p.holderRollsBack)
 	p.steps = func(at site) []step {
 		g := treeGenerator{rand.New(rand.NewPCG(seed, 1)), at}

@@ -263,7 +263,7 @@ func (s *withStarter) openShop(t *testing.T) *shop {
 	reports := http.NewServeMux()
 	server := httptest.NewServer(reports)
 	t.Cleanup(server.Close)
-	return &shop{neighbours: s.neighbours, holders: s.by.plain, reports: reports, reportsURL: server.URL}
+	return &shop{neighbours: s.neighbours, holders: s.by.checked, reports: reports, reportsURL: server.URL}
 }
 
 // prepare creates the row and the plan for one run of a purchase.

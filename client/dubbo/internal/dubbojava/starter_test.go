@@ -210,11 +210,11 @@ func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 		if strings.HasSuffix(java, "/politely") {
 			s.expectHiddenError(t, 2, successes...)
 		} else {
-			s.expect(t, java+": successes", committed(2), s.by.preset, successes...)
+			s.expect(t, java+": successes", committed(2), s.by.checked, successes...)
 		}
-		s.expect(t, java+": a rollback", outcome{}, s.by.plain, succeeds, fail)
-		s.expect(t, java+": a fallback", reported(2), s.by.plain, breaks, write)
-		s.expect(t, java+": a fallback, checked", refused, s.by.checked, breaks, write)
+		s.expect(t, java+": a rollback", outcome{}, s.by.checked, succeeds, fail)
+		s.expect(t, java+": a fallback, unchecked", reported(2), s.by.unchecked, breaks, write)
+		s.expect(t, java+": a fallback", refused, s.by.checked, breaks, write)
 	}
 	s.expect(t, "a time-out", refused, s.by.checked, optional(impatient(call(javaHTTP, write, s.stallJava))), write)
 }
@@ -225,7 +225,7 @@ func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 func (s *withStarter) expectHiddenError(t *testing.T, rows int, steps ...step) {
 	const kind = "hidden-error"
 	before := s.hazards(t)[kind]
-	got, err := s.play(t, s.by.preset, steps...)
+	got, err := s.play(t, s.by.checked, steps...)
 	require.NoError(t, err)
 	assert.Equal(t, rows, got.rows)
 	assert.Contains(t, []string{"", kind}, got.hazards)
@@ -236,7 +236,7 @@ func (s *withStarter) testJavaInTheMiddle(t *testing.T) {
 	for _, java := range []string{javaHTTP, address("dubbo", javaPorts), address("tri", javaPorts)} {
 		for _, behind := range fromJava(s.goHTTP, goPorts) {
 			name := java + ", then " + behind
-			s.expect(t, name, committed(3), s.by.preset, call(java, call(behind, write), write, call(behind, write)))
+			s.expect(t, name, committed(3), s.by.checked, call(java, call(behind, write), write, call(behind, write)))
 			s.expect(t, name+": a fallback", refused, s.by.checked, call(java, optional(call(behind, write, fail)), write))
 		}
 	}
@@ -246,7 +246,7 @@ func (s *withStarter) testJavaInTheMiddle(t *testing.T) {
 
 func (s *withStarter) testStreams(t *testing.T) {
 	const stream = javaHTTP + "/stream"
-	s.expect(t, "work after the headers", committed(2), s.by.preset, call(stream, write, call(s.goHTTP, write)))
+	s.expect(t, "work after the headers", committed(2), s.by.checked, call(stream, write, call(s.goHTTP, write)))
 	s.expect(t, "a fallback after the headers", refused, s.by.checked, call(stream, optional(call(s.goHTTP, write, fail))))
 	for _, client := range []string{"", "feign+", "restclient+"} {
 		s.expect(t, client+"a broken reply", refused, nil, ordered(optional(call(client+stream, write, fail)), write))

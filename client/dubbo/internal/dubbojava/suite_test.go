@@ -113,7 +113,7 @@ func newWorld(t *testing.T) *world {
 	}
 	w.java = javapeer.Launch(t, w.program)
 	var err error
-	w.app, err = client.Open(t.Context(), client.Config{Addresses: []string{w.tc.Address()}, ApplicationID: "dubbo-go-consumer", TM: tm.Config{Checked: true}})
+	w.app, err = client.Open(t.Context(), client.Config{Addresses: []string{w.tc.Address()}, ApplicationID: "dubbo-go-consumer"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, w.app.Close(context.Background())) })
 	w.home, err = open(t.Context(), w.app, dsns["home"])

@@ -41,13 +41,12 @@ func reported(rows int) outcome  { return outcome{true, rows, "orphan-branch"} }
 
 var refused = outcome{hazards: "refused-commit"}
 
-// initiators holds the Go transaction managers of a test: unchecked, checked, and with preset 1.
-type initiators struct{ plain, checked, preset *tm.Manager }
+// initiators holds the Go transaction managers of a test. checked has the default settings, and unchecked has
+// CheckedCommits turned off.
+type initiators struct{ checked, unchecked *tm.Manager }
 
 func (n *neighbours) initiators(t *testing.T) initiators {
-	return initiators{
-		n.open(t, client.Config{}).TM(), n.open(t, client.Config{TM: tm.Config{Checked: true}}).TM(), n.open(t, client.Config{Preset: 1}).TM(),
-	}
+	return initiators{n.open(t, client.Config{}).TM(), n.open(t, client.Config{Without: client.CheckedCommits}).TM()}
 }
 
 // expect runs a plan and checks its outcome. Java's timeout of one second may also expire for a call that does not
@@ -81,13 +80,11 @@ func (n *neighbours) expectLateWrite(t *testing.T, name string, steps ...step) {
 	}
 }
 
-// expectOfEach runs a plan with each initiator. It expects the outcome withPreset under the preset, and withoutPreset
-// otherwise.
-func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, withoutPreset, withPreset outcome, steps ...step) {
+// expectOfEach runs a plan with each initiator, and expects the same outcome of both.
+func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, want outcome, steps ...step) {
 	t.Helper()
-	n.expect(t, name, withoutPreset, by.plain, steps...)
-	n.expect(t, name+", checked", withoutPreset, by.checked, steps...)
-	n.expect(t, name+", with the preset", withPreset, by.preset, steps...)
+	n.expect(t, name, want, by.checked, steps...)
+	n.expect(t, name+", unchecked", want, by.unchecked, steps...)
 }
 
 func (n *neighbours) testFacade(t *testing.T) {
@@ -97,9 +94,9 @@ func (n *neighbours) testFacade(t *testing.T) {
 			java := address(in, javaPorts)
 			behind := address(out, goPorts)
 			name := in + ", then " + out
-			n.expectOfEach(t, by, name+": two calls", committed(3), committed(3), call(java, call(behind, write), write, call(behind, write)))
-			n.expectOfEach(t, by, name+": a suspended call", committed(1), committed(1), call(java, call(behind, write), suspend(call(behind))))
-			n.expectOfEach(t, by, name+": then a failed call", committed(2), committed(2),
+			n.expectOfEach(t, by, name+": two calls", committed(3), call(java, call(behind, write), write, call(behind, write)))
+			n.expectOfEach(t, by, name+": a suspended call", committed(1), call(java, call(behind, write), suspend(call(behind))))
+			n.expectOfEach(t, by, name+": then a failed call", committed(2),
 				call(java, write, call(behind, write)), optional(call(javaHTTP, fail)))
 			n.expect(t, name+": the facade fails", refused, by.checked, optional(call(java, call(behind, write), fail)))
 		}
@@ -116,15 +113,15 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 	}
 	// Over Triple, it depends on a race within Dubbo whether a timeout is retried.
 	givenUp := optional(impatient(call(address("tri", goPorts), write, stallOnce)))
-	n.expect(t, "a time-out over Triple", refused, by.preset, call(javaHTTP, givenUp), n.settle)
+	n.expect(t, "a time-out over Triple", refused, by.checked, call(javaHTTP, givenUp), n.settle)
 	retried := func(steps ...step) step { return impatient(call(address("dubbo", goPorts), steps...)) }
 	n.expect(t, "a retry", reported(2), nil, byJava(retried(write, stallOnce), n.settle))
-	n.expect(t, "a retry, with the preset", refused, by.preset, call(javaHTTP, retried(write, stallOnce)), n.settle)
-	n.expect(t, "a retry, checked", reported(2), by.checked, call(javaHTTP, retried(write, stallOnce)), n.settle)
+	n.expect(t, "a retry, begun by Go", refused, by.checked, call(javaHTTP, retried(write, stallOnce)), n.settle)
+	n.expect(t, "a retry, unchecked", reported(2), by.unchecked, call(javaHTTP, retried(write, stallOnce)), n.settle)
 	n.expect(t, "the commit overtakes the handler", reported(2), nil, byJava(retried(write, stallOnce)))
 	n.expectLateWrite(t, "a write after the time-out", byJava(retried(stallOnce, write), n.settle))
 	n.expect(t, "a write behind the handler", reported(2), nil, byJava(retried(call(n.goHTTP, write), stallOnce), n.settle))
-	n.expect(t, "a retry of a read", committed(1), by.preset, call(javaHTTP, write, retried(stallOnce)), n.settle)
+	n.expect(t, "a retry of a read", committed(1), by.checked, call(javaHTTP, write, retried(stallOnce)), n.settle)
 	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(impatient(call(n.goHTTP, write, stall))), write))
 	n.expect(t, "HTTP: a rollback", outcome{}, nil, byJava(impatient(call(n.goHTTP, write, stall))))
 }
@@ -135,16 +132,16 @@ func (n *neighbours) testFailedCalls(t *testing.T) {
 		succeeds := call(java, write)
 		refuses := optional(call(java, fail))
 		breaks := optional(call(java, write, fail))
-		n.expectOfEach(t, by, java+": a fallback", reported(2), refused, breaks, write)
-		n.expectOfEach(t, by, java+": a second attempt", reported(2), refused, breaks, succeeds)
-		n.expectOfEach(t, by, java+": after a success", committed(2), refused, succeeds, breaks)
-		n.expectOfEach(t, by, java+": nothing is written", committed(1), committed(1), refuses, write)
-		n.expectOfEach(t, by, java+": successes around it", committed(2), committed(2), succeeds, refuses, succeeds)
-		n.expectOfEach(t, by, java+": a rollback", outcome{}, outcome{}, call(java, write, fail))
+		n.expectOfEach(t, by, java+": a fallback", refused, breaks, write)
+		n.expectOfEach(t, by, java+": a second attempt", refused, breaks, succeeds)
+		n.expectOfEach(t, by, java+": after a success", refused, succeeds, breaks)
+		n.expectOfEach(t, by, java+": nothing is written", committed(1), refuses, write)
+		n.expectOfEach(t, by, java+": successes around it", committed(2), succeeds, refuses, succeeds)
+		n.expectOfEach(t, by, java+": a rollback", outcome{}, call(java, write, fail))
 	}
-	n.expectOfEach(t, by, "a time-out", reported(2), refused, optional(impatient(call(javaHTTP, write, n.stallJava))), write)
-	n.expectOfEach(t, by, "Go behind Java", reported(1), refused, optional(call(javaHTTP, call(address("tri", goPorts), write), fail)))
-	n.expectOfEach(t, by, "a handler's fallback", reported(1), refused, call(n.goHTTP, optional(call(javaHTTP, write, fail))))
-	n.expectOfEach(t, by, "a handler's failure", reported(1), refused, optional(call(n.goHTTP, call(javaHTTP, write, fail))))
-	n.expectOfEach(t, by, "a handler's success", committed(1), committed(1), call(n.goHTTP, call(javaHTTP, write), optional(call(javaHTTP, fail))))
+	n.expectOfEach(t, by, "a time-out", refused, optional(impatient(call(javaHTTP, write, n.stallJava))), write)
+	n.expectOfEach(t, by, "Go behind Java", refused, optional(call(javaHTTP, call(address("tri", goPorts), write), fail)))
+	n.expectOfEach(t, by, "a handler's fallback", refused, call(n.goHTTP, optional(call(javaHTTP, write, fail))))
+	n.expectOfEach(t, by, "a handler's failure", refused, optional(call(n.goHTTP, call(javaHTTP, write, fail))))
+	n.expectOfEach(t, by, "a handler's success", committed(1), call(n.goHTTP, call(javaHTTP, write), optional(call(javaHTTP, fail))))
 }
