@@ -25,7 +25,7 @@ func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (
 		xid:     r.XID, idempotencyKey: r.ID, needs: ext.CanClaim, head: ext.Claim{Delivery: delivery, RequestKey: r.ID}.Head(),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
-		return false, fmt.Errorf("%s: %w: the coordinator is Java's or an older Qiao: upgrade all its nodes", op, errors.ErrUnsupported)
+		return false, fmt.Errorf("%s: %w: the coordinator is Java's: use a Qiao server", op, errors.ErrUnsupported)
 	}
 	if errors.Is(err, rm.ErrNotActive) {
 		return false, fmt.Errorf("%w: %w", claim.ErrDecided, err)

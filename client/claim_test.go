@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// An older coordinator treats a claim as a lock query without rows, and would report success to every delivery.
+// A coordinator that does not serve claims treats one as a lock query without rows, and would report success to every delivery.
 func TestAClaimCountsOnlyIfItIsConfirmed(t *testing.T) {
 	tc := startTC(t)
 	open(t, client.Config{}, tc)
@@ -19,5 +19,5 @@ func TestAClaimCountsOnlyIfItIsConfirmed(t *testing.T) {
 		return answer{message: &protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}}, true
 	})
 	_, err := claim.First(t.Context(), claim.Request{XID: "h:1:2", Service: "shop.Stock", ID: "7"})
-	require.ErrorContains(t, err, "upgrade")
+	require.ErrorContains(t, err, "use a Qiao server")
 }

@@ -192,7 +192,15 @@ func (tc *fakeTC) extension() map[string]string {
 	if tc.java {
 		return nil
 	}
-	return map[string]string{protocol.HeadLevel: protocol.Level}
+	return ext.Welcome{Capabilities: ext.Node}.Head()
+}
+
+// startJavaTC starts a node that knows none of Qiao's extensions, like Seata's coordinator.
+func startJavaTC(t *testing.T) *fakeTC {
+	tc := reserveTC(t)
+	tc.java = true
+	tc.start()
+	return tc
 }
 
 // config returns the Config that a program needs for this kind of coordinator.

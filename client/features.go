@@ -11,10 +11,10 @@ import (
 )
 
 // featureTTL is how long the client caches whether the coordinator supports a feature. Support can change, for example
-// when the last node of a cluster is upgraded.
+// when a node of a shared store is elected.
 const featureTTL = 5 * time.Second
 
-// feature caches whether the coordinator supports a feature that depends on its store or on its whole cluster. The
+// feature caches whether the coordinator supports a feature that depends on its store or on its other nodes. The
 // capabilities that one node lists at registration are not enough to decide that.
 type feature struct {
 	supported bool

@@ -28,7 +28,7 @@ func FromFile(path string) (Config, error) {
 	}
 	cfg := Config{
 		// Read the name literally, without expanding placeholders. Open branches and credentials are tied to the name,
-		// so it must stay the same as the name that earlier releases registered.
+		// so it must never change.
 		ApplicationID: cmp.Or(settings.Literal("application-id"), settings.Literal("applicationId"), settings.Literal("spring.application.name")),
 		Group:         cmp.Or(settings.Get("tx-service-group"), settings.Get("txServiceGroup")),
 		Codec:         settings.Get("transport.serialization"),

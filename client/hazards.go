@@ -53,24 +53,12 @@ func (c *Client) startReporter(ctx context.Context) {
 	})
 }
 
-// send sends each queued report to a node that understands its kind. A report stays queued until a node has responded,
+// send sends each queued report to a node that records hazards. A report stays queued until a node has responded,
 // because counting it twice is better than losing it. The calls need no timeout, because the connection to a silent
 // node is closed after readIdle.
 func (r *hazardReporter) send(ctx context.Context) {
 	for _, h := range r.Unsent.Take() {
-		accepts := acceptsReports
-		switch {
-		case h.Kind == ext.HazardUnverifiedCall:
-			accepts = acceptsUnverifiedCalls
-		case h.Kind == ext.HazardTwoCoordinators:
-			accepts = acceptsTwoCoordinators
-		case h.Kind == ext.HazardHiddenError:
-			accepts = acceptsHiddenErrors
-		case h.Kind.Warning():
-			accepts = acceptsWarnings
-		}
-
-		if l := r.pool.find(accepts); l != nil {
+		if l := r.pool.find(acceptsReports); l != nil {
 			// A report travels in the headers of a lock query without rows.
 			head := ext.ReportHazard{
 				Kind: h.Kind, Cause: h.Cause, Count: h.Count, BusinessKey: h.BusinessKey, Call: h.Call, Table: h.Table, Branch: h.Branch,
@@ -102,26 +90,6 @@ func (c *Client) flushHazards(ctx context.Context) {
 // accepts hazard reports.
 func acceptsReports(l *link) bool {
 	return l.capabilities.Has(ext.CanReport) && l.alive() && !l.unresponsive()
-}
-
-// acceptsWarnings is like acceptsReports, but excludes older nodes that would count a warning as a problem of an unknown
-// kind.
-func acceptsWarnings(l *link) bool { return acceptsReports(l) && l.capabilities.Has(ext.CanWarn) }
-
-// acceptsUnverifiedCalls is like acceptsReports, but excludes older nodes that do not know ext.HazardUnverifiedCall.
-func acceptsUnverifiedCalls(l *link) bool {
-	return acceptsReports(l) && l.capabilities.Has(ext.CanShowCalls)
-}
-
-// acceptsTwoCoordinators is like acceptsReports, but excludes older nodes that do not know ext.HazardTwoCoordinators.
-func acceptsTwoCoordinators(l *link) bool {
-	return acceptsReports(l) && l.capabilities.Has(ext.CanIdentify)
-}
-
-// acceptsHiddenErrors is like acceptsReports, but excludes older nodes that would count ext.HazardHiddenError as an unknown
-// kind, which fires an alert.
-func acceptsHiddenErrors(l *link) bool {
-	return acceptsReports(l) && l.capabilities.Has(ext.CanShowHiddenErrors)
 }
 
 // affinity implements hazard.Client.Affinity. If a process has several clients, the

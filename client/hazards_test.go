@@ -31,7 +31,7 @@ func reportingTC(t *testing.T, hangUps int64) (tc *fakeTC, counted *atomic.Int64
 			counted.Add(int64(ext.ParseReportHazard(r.Head).Count))
 		}
 		_, is := r.Message.(*protocol.RegisterTM)
-		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.CanReport}.Head()}, is
+		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.Reports}.Head()}, is
 	})
 	return tc, counted
 }
@@ -98,7 +98,7 @@ func TestHazardsOutliveAConnection(t *testing.T) {
 	require.Eventually(t, func() bool { return counted.Load() == 1 }, eventTimeout, 10*time.Millisecond)
 }
 
-func TestHazardsAreNotSentToOlderNodes(t *testing.T) {
+func TestHazardsAreSentOnlyToNodesThatRecordThem(t *testing.T) {
 	for _, java := range []bool{false, true} {
 		tc := reserveTC(t)
 		tc.java = java
@@ -113,44 +113,13 @@ func TestHazardsAreNotSentToOlderNodes(t *testing.T) {
 	}
 }
 
-func TestWarningsAreNotSentToNodesThatTakeThemForProblems(t *testing.T) {
+func TestWarningsAndProblemsAreBothSent(t *testing.T) {
 	tc, counted := reportingTC(t, 0)
 	c := open(t, client.Config{}, tc)
 	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardUndecided, XID: tc.address + ":1"})
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardHiddenError, XID: tc.address + ":1"})
+	hazard.NoteUnverified(t.Context(), tc.address+":1", "POST stock/take")
 	hazard.Report(t.Context(), lateWriteAt(tc))
 	require.NoError(t, c.Close(t.Context()))
-	require.EqualValues(t, 1, counted.Load())
-}
-
-// Release 0.5.0 supports warnings, but would count an unverified call as the kind "other", which fires an alert.
-func TestUnverifiedCallsAreSentOnlyToNodesThatKnowThem(t *testing.T) {
-	for can, want := range map[ext.Capabilities]int{0: 0, ext.CanShowCalls: 1} {
-		tc := startTC(t)
-		tc.on(func(r rpc.Request) (answer, bool) {
-			_, is := r.Message.(*protocol.RegisterTM)
-			welcome := ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanWarn | can}
-			return answer{message: &protocol.RegisterTMResult{Identified: true}, head: welcome.Head()}, is
-		})
-		var lines warningCounter
-		c := open(t, lines.config(), tc)
-		hazard.NoteUnverified(t.Context(), tc.address+":1", "POST stock/take")
-		require.NoError(t, c.Close(t.Context()))
-		require.Len(t, requests[*protocol.GlobalLockQuery](tc), want)
-		require.EqualValues(t, 1, lines.Load())
-	}
-}
-
-func TestHiddenErrorsAreSentOnlyToNodesThatKnowThem(t *testing.T) {
-	for can, want := range map[ext.Capabilities]int{0: 0, ext.CanShowHiddenErrors: 1} {
-		tc := startTC(t)
-		tc.on(func(r rpc.Request) (answer, bool) {
-			_, is := r.Message.(*protocol.RegisterTM)
-			welcome := ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanWarn | ext.CanShowCalls | can}
-			return answer{message: &protocol.RegisterTMResult{Identified: true}, head: welcome.Head()}, is
-		})
-		c := open(t, client.Config{}, tc)
-		hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardHiddenError, XID: tc.address + ":1"})
-		require.NoError(t, c.Close(t.Context()))
-		require.Len(t, requests[*protocol.GlobalLockQuery](tc), want)
-	}
+	require.EqualValues(t, 4, counted.Load())
 }

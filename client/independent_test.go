@@ -29,7 +29,7 @@ func namedTC(t *testing.T, names ...string) *fakeTC {
 			return answer{message: &protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, head: ext.Identified{Names: name}.Head()}, true
 		}
 		_, is := r.Message.(*protocol.RegisterTM)
-		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanWarn | ext.CanIdentify}.Head()}, is
+		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.Reports | ext.CanIdentify}.Head()}, is
 	})
 	return tc
 }
@@ -148,14 +148,9 @@ func TestOneCoordinatorIsNotTakenForTwo(t *testing.T) {
 		"a node that sees the first":  func(t *testing.T) *fakeTC { return namedTC(t, "b,a") },
 		"a store that lost its nodes": func(t *testing.T) *fakeTC { return namedTC(t, "b", "a,b") },
 		"a node that cannot tell":     func(t *testing.T) *fakeTC { return namedTC(t, "") },
-		"an earlier release":          startTC,
+		"a node without an identity":  startTC,
 		"a node that is down":         reserveTC,
-		"a Java coordinator": func(t *testing.T) *fakeTC {
-			tc := reserveTC(t)
-			tc.java = true
-			tc.start()
-			return tc
-		},
+		"a Java coordinator":          startJavaTC,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

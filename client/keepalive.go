@@ -91,8 +91,7 @@ func (c *Client) keepAlive(ctx context.Context) {
 	}
 }
 
-// qiaoLinks returns the links (connections) to Qiao's nodes. It includes nodes of
-// earlier releases, which still forward a keep-alive to their leader.
+// qiaoLinks returns the links (connections) to Qiao's nodes.
 func (p *pool) qiaoLinks() []*link {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -284,6 +284,9 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	case !tmResult.Identified:
 		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, refusalReason(cmp.Or(tmResult.Message, welcome.Reason)))
 	}
+	if err := welcome.CheckNode(); err != nil {
+		return err
+	}
 	l.capabilities = welcome.Capabilities
 	c.warnOfSeata(l)
 
@@ -305,11 +308,10 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 // registerResources registers the given resources with the node. With an empty list, it registers only the resource
 // manager itself.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
-	// Announce the client's individual capabilities only to a node that lists its
-	// own (ext.Listed).
-	capabilities := ext.Extended | ext.Client.If(l.capabilities.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.has(LiveInitiators))
-	hello := ext.Hello{Capabilities: capabilities}
+	hello := ext.Hello{Capabilities: ext.Extended}
 	if l.isQiao() {
+		hello.Capabilities = ext.Client | ext.CanKeepAlive.If(c.cfg.has(LiveInitiators))
+		hello.Preset = ext.AllSafeguards
 		fits := c.describeDatabases(&hello, ids)
 		if !fits && len(ids) > 1 {
 			// Registrations are cumulative, so send two smaller ones.
@@ -319,9 +321,6 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 			}
 			return c.registerResources(ctx, l, ids[half:])
 		}
-	}
-	if l.capabilities.Has(ext.Listed) {
-		hello.Preset = "2" // A node asks a client with this value first to delete old undo records.
 	}
 
 	answer, err := l.conn.Call(ctx, &protocol.RegisterRM{

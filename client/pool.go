@@ -412,11 +412,11 @@ func (p *pool) allRefuse() bool {
 }
 
 // isRefusal reports whether err is a connection failure that retrying cannot fix: the node rejects the client or its
-// resources, the client has no token, or the client does not trust the node. Such a failure needs a change of settings
-// or certificates.
+// resources, the client has no token, the client does not trust the node, or the node is too old. Such a failure needs a
+// change of settings or certificates, or an upgrade.
 func isRefusal(err error) bool {
 	var insecure *certs.Error
-	return errors.Is(err, errRefused) || errors.Is(err, errToken) || errors.As(err, &insecure)
+	return errors.Is(err, errRefused) || errors.Is(err, errToken) || errors.Is(err, ext.ErrOldNode) || errors.As(err, &insecure)
 }
 
 // rank returns a score for how well a usable link matches the preferences in c. Higher is better. The mutex must be

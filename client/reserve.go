@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,9 +70,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 			return nil
 		}
 
-		// If this node forwards to an older leader, that leader treats the request as a lock query and names no row.
-		// Name the requested rows instead.
-		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
+		result.Message = ext.ParseConflict(answer.Head).Message // It names the row.
 		conflict := lockConflict(answer.Response, result.TxResult)
 		waitLeft -= req.maxHold
 		// Ask again only if the node has held the request for about the whole time. An earlier refusal is final.

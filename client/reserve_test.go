@@ -16,8 +16,8 @@ import (
 
 var reservation = rm.Reservation{XID: "h:1:2", ResourceID: "db", LockKey: "stock:7", Holder: "k", Wait: time.Second}
 
-func TestAnOlderCoordinatorGetsNoReservations(t *testing.T) {
-	tc := startTC(t)
+func TestSeatasCoordinatorGetsNoReservations(t *testing.T) {
+	tc := startJavaTC(t)
 	c := open(t, client.Config{}, tc).RM()
 	require.ErrorIs(t, c.(rm.LockReserver).ReserveLocks(t.Context(), reservation), errors.ErrUnsupported)
 	c.(rm.LockReserver).ReleaseLocks(t.Context(), reservation)
@@ -43,10 +43,6 @@ func TestAWaitThatEndsWithItsContextNamesTheLock(t *testing.T) {
 			defer cancel()
 			tc := startTC(t)
 			tc.on(func(r rpc.Request) (answer, bool) {
-				if _, is := r.Message.(*protocol.RegisterTM); is {
-					head := map[string]string{protocol.HeadLevel: protocol.Level, protocol.HeadReserve: "1"}
-					return answer{message: &protocol.RegisterTMResult{Identified: true}, head: head}, true
-				}
 				waits := r.Head[protocol.HeadWait] != ""
 				if waits {
 					cancel()

@@ -33,7 +33,7 @@ func (s Sagas) Identity() (application, group string) {
 // Begin starts the global transaction of a saga, and returns its XID. It is safe to retry, because an unused
 // transaction times out.
 //
-// The timeout may be up to ten years. Seata's coordinator, and Qiao's up to 0.4.0, support at most 24.8 days. A timeout
+// The timeout may be up to ten years. Seata's coordinator supports at most 24.8 days. A timeout
 // that is too long is reduced to the coordinator's maximum, and the Client logs a warning the first time that happens.
 func (s Sagas) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	return s.transactions.Begin(ctx, name, timeout)
@@ -73,7 +73,7 @@ func (s *shortenedTimeouts) warn(log *slog.Logger, name string, requested time.D
 	case !confirmed.Valid:
 		s.byCoordinator.Do(func() {
 			log.Warn("the coordinator holds time-outs of at most 24.8 days, and uses that for a saga with a longer one. "+consequence+
-				"Upgrade all coordinators to a release of Qiao after 0.4.0, or shorten the saga's time-out",
+				"Use Qiao's coordinator, or shorten the saga's time-out",
 				"name", name, "timeout", requested, "coordinator_timeout", ext.MaxSeataTimeout)
 		})
 	case requested > ext.MaxTimeout:

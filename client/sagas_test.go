@@ -18,19 +18,13 @@ import (
 
 const day = 24 * time.Hour
 
-// startLongTimeoutTC starts a node that supports long timeouts. If confirms is false, the node acts as if its leader
-// were of an earlier release, and does not confirm the timeout.
-func startLongTimeoutTC(t *testing.T, confirms bool) *fakeTC {
+// startLongTimeoutTC starts a node that confirms long timeouts.
+func startLongTimeoutTC(t *testing.T) *fakeTC {
 	tc := startTC(t)
 	tc.on(func(r rpc.Request) (answer, bool) {
 		a := tc.succeed(r)
-		switch m := r.Message.(type) {
-		case *protocol.RegisterTM:
-			a.head = ext.Welcome{Capabilities: ext.Node | ext.CanWaitLong}.Head()
-		case *protocol.GlobalBegin:
-			if confirms {
-				a.head = ext.Begun{Timeout: ext.ParseBegin(r.Head).LongTimeout(m.TimeoutMillis)}.Head()
-			}
+		if m, ok := r.Message.(*protocol.GlobalBegin); ok {
+			a.head = ext.Begun{Timeout: ext.ParseBegin(r.Head).LongTimeout(m.TimeoutMillis)}.Head()
 		}
 		return a, true
 	})
@@ -53,7 +47,7 @@ func TestASagasTimeoutNeverWraps(t *testing.T) {
 		{math.MaxInt64, math.MaxInt32, "315619200000"},
 		{-30 * day, math.MinInt32, ""},
 	} {
-		tc := startLongTimeoutTC(t, true)
+		tc := startLongTimeoutTC(t)
 		_, err := open(t, client.Config{}, tc).Saga().Begin(t.Context(), "order", test.timeout)
 		require.NoError(t, err)
 		begin := requests[*protocol.GlobalBegin](tc)[0]
@@ -63,24 +57,16 @@ func TestASagasTimeoutNeverWraps(t *testing.T) {
 }
 
 func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
-	current := func(t *testing.T) *fakeTC { return startLongTimeoutTC(t, true) }
-	java := func(t *testing.T) *fakeTC {
-		tc := reserveTC(t)
-		tc.java = true
-		tc.start()
-		return tc
-	}
+	current, java := startLongTimeoutTC, startJavaTC
 	for name, test := range map[string]struct {
 		start   func(*testing.T) *fakeTC
 		timeout time.Duration
 		warning string
 	}{
-		"ten years":       {current, ext.MaxTimeout, ""},
-		"never":           {current, math.MaxInt64, "at most ten years"},
-		"Java, 24 days":   {java, 24 * day, ""},
-		"Java":            {java, 30 * day, "at most 24.8 days"},
-		"earlier release": {startTC, math.MaxInt64, "at most 24.8 days"},
-		"earlier leader":  {func(t *testing.T) *fakeTC { return startLongTimeoutTC(t, false) }, 30 * day, "at most 24.8 days"},
+		"ten years":     {current, ext.MaxTimeout, ""},
+		"never":         {current, math.MaxInt64, "at most ten years"},
+		"Java, 24 days": {java, 24 * day, ""},
+		"Java":          {java, 30 * day, "at most 24.8 days"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log strings.Builder
@@ -99,9 +85,9 @@ func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
 
 func TestALongTimeoutGoesToANodeThatHoldsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		earlier := startTC(t)
-		current := startLongTimeoutTC(t, true)
-		c := open(t, client.Config{}, earlier, current)
+		java := startJavaTC(t)
+		current := startLongTimeoutTC(t)
+		c := open(t, client.Config{}, java, current)
 		synctest.Wait() // wait until both nodes are connected
 		for range 30 {
 			_, err := c.Saga().Begin(t.Context(), "order", 30*day)

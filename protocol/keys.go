@@ -34,7 +34,6 @@ const (
 	HeadFailedCalls  = "qiao-failed-calls"
 	HeadGone         = "qiao-gone"
 	HeadGroup        = "qiao-group"
-	HeadHTTP         = "qiao-http"
 	HeadHasReads     = "qiao-has-reads"
 	HeadHazard       = "qiao-hazard"
 	HeadInside       = "qiao-inside"
@@ -94,15 +93,6 @@ const (
 // Level is the value of HeadLevel. It never changes, because a peer lists the features that it supports in
 // HeadCapabilities instead.
 const Level = "1"
-
-// ReserveFirst is a value of HeadReserve, which a node sends to a transaction
-// manager that registers. To reserve rows is to wait for them in the coordinator's
-// lock queue before writing them.
-//
-// Nodes that share an SQL or Redis store send ReserveFirst. On these nodes, branch
-// registrations bypass the lock queue, so a writer that is able to wait should
-// reserve its rows before it registers. Other nodes send "1".
-const ReserveFirst = "first"
 
 // Values of HeadRelease, which select the row reservations to release. Clients send only ReleaseHolder.
 const (

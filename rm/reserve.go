@@ -45,7 +45,7 @@ type LockReserver interface {
 	// The grant lasts until the holder registers its branch or calls ReleaseLocks. It also ends when the global
 	// transaction ends, the connection closes, or the grant's lease expires.
 	//
-	// With Java's coordinator or an older Qiao server, ReserveLocks returns errors.ErrUnsupported at once.
+	// With Java's coordinator, ReserveLocks returns errors.ErrUnsupported at once.
 	ReserveLocks(ctx context.Context, r Reservation) error
 	// ReleaseLocks ends all reservations of r.Holder; r.LockKey is ignored. It does not wait for a response.
 	ReleaseLocks(ctx context.Context, r Reservation)

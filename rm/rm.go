@@ -43,7 +43,7 @@ var (
 	// ErrRefused means that the coordinator refused the request for another reason.
 	ErrRefused = errors.New("the coordinator refused")
 	// ErrNoTableLocks means that the coordinator cannot check whether any row of a table is locked, because it is
-	// Java's coordinator or an older Qiao server.
+	// Java's coordinator.
 	ErrNoTableLocks = errors.New("the coordinator supports only row locks, not table locks")
 )
 

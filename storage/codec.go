@@ -19,8 +19,7 @@ import (
 var ErrBadEncoding = errors.New("bad encoding")
 
 // The version is the first byte of every encoded Batch and State. The encoder uses the lowest version that can
-// represent the value. Only values with shared locks need a later version, so earlier releases can read all other
-// values.
+// represent the value. Only values with shared locks need a later version.
 const (
 	codecVersion       = 1
 	sharedLocksVersion = 3 // data format 3: each branch ends with Branch.Shared

@@ -20,7 +20,7 @@ type Global struct {
 	Group         string
 	Name          string
 	BeganAt       int64
-	// TimeoutMillis is the timeout as Seata's formats store it, and as Java and earlier releases see it. It cannot hold
+	// TimeoutMillis is the timeout as Seata's formats store it, and as Java sees it. It cannot hold
 	// very long timeouts, so use [Global.Timeout] to read it.
 	TimeoutMillis int32
 	// DueAt is when the coordinator must next check the transaction, for its timeout or for a retry of phase two. Zero
@@ -32,9 +32,9 @@ type Global struct {
 	// Evidence describes why phase two is failing, or why the transaction waits for an operator.
 	Evidence string
 	Labels   Labels
-	// Tracked is true if the elected node of a shared store began the transaction, and so may remember its reads. An
-	// older coordinator would accept its overwrites unchecked. While such a transaction is open, SQL and Redis therefore
-	// store it in a form that older coordinators refuse. Other stores do not keep the field.
+	// Tracked is true if the elected node of a shared store began the transaction, and so may remember its reads. Seata's
+	// coordinator would accept its overwrites unchecked. While such a transaction is open, SQL and Redis therefore
+	// store it in a form that Seata's coordinator refuses. Other stores do not keep the field.
 	Tracked bool `json:",omitempty"`
 }
 

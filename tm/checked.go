@@ -83,8 +83,6 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 	switch {
 	case check.Invalid.Reason != "" && outcome != nil:
 		return fmt.Errorf("%w: %w%s", outcome, check.Invalid.Err(), t.keySuffix())
-	case refusedForMismatch && t.repeatable && !check.Validates: // An older leader cannot parse the receipt.
-		return fmt.Errorf("%w: %w%s", outcome, errCoordinatorCannotValidate, t.keySuffix())
 	case refusedForMismatch:
 		report.Kind = check.Kind.WhenRefused()
 		hazard.Log(ctx, report)
@@ -97,7 +95,7 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 		hazard.Log(ctx, report)
 	case committedUncompared:
 		report.Kind = ext.HazardUnchecked
-		report.Cause = "an older node has committed the transaction without comparing its receipt"
+		report.Cause = "the coordinator has committed the transaction without comparing its receipt"
 		hazard.Report(ctx, report)
 	}
 	return outcome

@@ -167,12 +167,3 @@ func TestAnUndeclaredWriteIsRefused(t *testing.T) {
 		})
 	}
 }
-
-// A leader of 0.6.0 cannot parse the receipt of a transaction with repeatable reads, and reports a mismatch.
-func TestARepeatableCommitOnAnOlderLeaderNamesTheCause(t *testing.T) {
-	m := tm.NewManager(&checkingCoordinator{recorder: newRecorder(), mismatches: 1}, tm.Config{})
-	err := m.Run(t.Context(), tm.Options{RepeatableRead: true}, func(context.Context) error { return nil })
-	assert.ErrorIs(t, err, tm.ErrCannotValidate)
-	assert.ErrorIs(t, err, tm.ErrRolledBack)
-	assert.NotErrorIs(t, err, tm.ErrMismatch)
-}

@@ -183,7 +183,7 @@ func TestAForwardedCallLeavesItsPathUnverified(t *testing.T) {
 	}{
 		{"Go calls", carry.Via(nil) + ";to=run", "other", false},
 		{"Go calls for Java", carry.Via(map[string]any{triple: []string{"a shop"}}) + ";to=run", triple, false},
-		{"an older SDK calls for Java", ";to=run", dubbo, false},
+		{"a Dubbo caller names only the target", ";to=run", dubbo, false},
 		{"Java forwards over dubbo", carry.Via(nil) + ";to=run", dubbo, true},
 		{"Java forwards over triple", carry.Via(map[string]any{dubbo: "first"}) + ";to=run", triple, true},
 		{"Java forwards the header of a gRPC client", "", triple, true},

@@ -30,8 +30,7 @@ func (r *Received) lostXID() bool {
 	if len(r.xids) > 0 || r.malformed != nil {
 		return false
 	}
-	// This is not a loss in a settling call, where an older SDK removes a forwarded
-	// XID but leaves KeyCall in place.
+	// A settling call has a KeyCall, and no XID to lose.
 	settling := slices.ContainsFunc(r.branchTypes, func(t string) bool { return strings.HasPrefix(t, settlesPrefix) })
 	return !settling && len(r.ownCalls()) > 0
 }

@@ -79,7 +79,6 @@ func TestBenchNamesWhatIsWrong(t *testing.T) {
 		{"bench app --mode saga", "want none, floor, at", exitUsage},
 		{"bench app --duration -1s", "more than 0", exitUsage},
 		{"bench app --rate -1", "--rate must not be negative", exitUsage},
-		{"bench app --preset 99", "there is no preset 99", exitUsage},
 		{"bench app --turns 0", "--turns must be at least 1", exitUsage},
 		{"bench app --turns 1000", "leave each turn 10ms", exitUsage},
 		{"bench app --rate 5 --duration 2s --turns 10", "fewer than 10 orders", exitUsage},

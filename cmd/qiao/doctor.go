@@ -43,7 +43,7 @@ By default, it checks a running server and the other nodes of its cluster for:
   - transactions that wait for an operator
   - applications that cannot read their open sagas
   - hazards, which are signs that a transaction may not have been atomic
-  - Go services that have no preset (the SDK's safe defaults)
+  - Go services of the previous release that lack safeguards
 
 With --config, it also checks that file's settings and the free space in the data
 directory, and connects to the server or cluster that the file describes.

@@ -80,7 +80,7 @@ func lostIn(e *serviceDatabase, p *serverProcess) (xids []string) {
 	out := e.doctor(p, "--json")
 	require.NoError(e.t, json.Unmarshal([]byte(out), &report), out)
 	require.NotContains(e.t, out, "another cluster")
-	require.Contains(e.t, out, `"coordinators"`, "scripts for 0.5.0 may look for this check")
+	require.Contains(e.t, out, `"coordinators"`)
 	for _, f := range report.Findings {
 		for _, r := range f.Records {
 			require.True(e.t, f.OK, "it may be the record of a commit")

@@ -314,7 +314,7 @@ func TestTopShowsRates(t *testing.T) {
 	assert.Contains(t, out, `to share stock:7, add "stock.n\x1b" to Config.Counters`)
 	assert.Contains(t, out, "  Only if: this.\n  And that.\n")
 	assert.NotContains(t, out, "to share seat")
-	assert.Regexp(t, `(?s)reads hold seat:1 .*AllowDirty.*preset 2`, out)
+	assert.Regexp(t, `(?s)reads hold seat:1 .*AllowDirty.*LockReads`, out)
 	var rates strings.Builder
 	v.printRates(&rates, &operator.Overview{Now: now.Add(2 * time.Second), Begun: 15, Started: now})
 	assert.Contains(t, rates.String(), "2.5\tbegun")

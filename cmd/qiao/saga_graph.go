@@ -154,9 +154,7 @@ and two that Qiao adds. Existing tables are not changed.`,
 			}
 			prefix := cmp.Or(db.tablePrefix, defaultSagaTablePrefix)
 			if !plainTablePrefix.MatchString(prefix) {
-				// Earlier releases accepted any prefix, so this is not an error.
-				_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "warning: --table-prefix %q is ignored: want up to 34 letters, digits and _, not starting with a digit\n", prefix)
-				prefix = defaultSagaTablePrefix
+				return usageError{fmt.Errorf("--table-prefix %q: want up to 34 letters, digits and _, not starting with a digit", prefix)}
 			}
 			script, err := sagaTablesScript(db.driver, prefix)
 			if err != nil {

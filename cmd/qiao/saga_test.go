@@ -173,8 +173,7 @@ func TestSagaTablesWithPrefix(t *testing.T) {
 		assert.NotContains(t, out, " unikey_buz_tenant")
 	}
 
-	// A prefix that cannot be applied is still accepted, as in earlier releases.
 	out, err := runSaga("tables", "--driver", "pgx", "--print", "--table-prefix", "public.seata_")
-	require.NoError(t, err)
-	assert.Contains(t, out, "CREATE TABLE IF NOT EXISTS seata_state_inst (")
+	require.ErrorContains(t, err, `--table-prefix "public.seata_": want up to 34 letters`)
+	assert.NotContains(t, out, "CREATE TABLE")
 }

@@ -124,7 +124,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 	if d.Reason != "" {
 		fmt.Fprintf(out, "reason\t%s\n", escapeLines(d.Reason, "\n\t"))
 	}
-	if d.Progress != nil { // older servers do not send it
+	if d.Progress != nil {
 		printOpenTimeline(out, d.Progress)
 	}
 	for _, saga := range d.Sagas {
@@ -175,7 +175,7 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	switch {
 	case protocol.IsHTTPClient(b.Client):
 		connectionText = "the server calls its URLs"
-		if b.Service != "" { // older servers do not send it
+		if b.Service != "" {
 			service = b.Service + ", enlisted by " + b.Client
 		}
 	case b.Connected && b.Gone:

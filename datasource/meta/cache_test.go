@@ -63,38 +63,6 @@ func (c *catalogue) readsOf(table string) int {
 	return c.reads[table]
 }
 
-// RecentIn reads a table again after about ten seconds, so that a DELETE learns of new foreign keys.
-func TestCacheReadsAgainForADelete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cache := meta.New(schema.SQLite)
-		source := &catalogue{}
-		for _, reads := range []int{1, 1, 2} {
-			_, err := cache.RecentIn(t.Context(), source, "", "", "t")
-			require.NoError(t, err)
-			assert.Equal(t, reads, source.readsOf("t"))
-			time.Sleep(6 * time.Second)
-			_, err = cache.Table(t.Context(), source, "", "t")
-			require.NoError(t, err)
-			assert.Equal(t, reads, source.readsOf("t"), "others do without")
-		}
-	})
-}
-
-// On a server with thousands of tables, reading a schema may take a second. The slower the read, the longer the table
-// stays cached.
-func TestASlowCatalogueIsReadSeldom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cache := meta.New(schema.SQLite)
-		source := &catalogue{before: func(context.Context) error { time.Sleep(50 * time.Millisecond); return nil }}
-		for _, reads := range []int{1, 1, 2} {
-			_, err := cache.RecentIn(t.Context(), source, "", "", "t")
-			require.NoError(t, err)
-			assert.Equal(t, reads, source.readsOf("t"))
-			time.Sleep(30 * time.Second)
-		}
-	})
-}
-
 // A read must succeed even if each statement has a deadline of half a second and the catalogue takes a whole second.
 func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -117,24 +85,6 @@ func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 	})
 }
 
-// If the connection breaks while RecentIn reads a table again, the cached definition remains available to other
-// callers.
-func TestAFailedReadForgetsNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cache := meta.New(schema.SQLite)
-		source := &catalogue{}
-		known, err := cache.Table(t.Context(), source, "", "t")
-		require.NoError(t, err)
-		time.Sleep(time.Minute)
-		source.before = func(context.Context) error { return errors.New("connection reset") }
-		_, err = cache.RecentIn(t.Context(), source, "", "", "t")
-		require.Error(t, err)
-		same, err := cache.Table(t.Context(), source, "", "t")
-		require.NoError(t, err)
-		assert.Same(t, known, same)
-	})
-}
-
 // A migration waits for a transaction that uses the table, and another caller's read of the schema waits for the
 // migration. The transaction must not wait indefinitely for that read.
 func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
@@ -149,37 +99,6 @@ func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
 		_, err := cache.Table(ctx, &catalogue{}, "", "t")
 		close(ended)
 		require.NoError(t, err)
-	})
-}
-
-// Other statements keep using the cached schema while RecentIn reads it again for a DELETE.
-func TestNobodyElseWaitsForADelete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cache := meta.New(schema.SQLite)
-		source := &catalogue{}
-		known, err := cache.Table(t.Context(), source, "", "t")
-		require.NoError(t, err)
-		time.Sleep(time.Minute)
-		source.before = func(context.Context) error { time.Sleep(time.Second); return nil }
-		var group sync.WaitGroup
-		for range 2 {
-			group.Go(func() {
-				fresh, err := cache.RecentIn(t.Context(), source, "", "", "t")
-				assert.NoError(t, err)
-				assert.NotSame(t, known, fresh)
-			})
-		}
-		synctest.Wait()
-		began := time.Now()
-		same, err := cache.Table(t.Context(), source, "", "t")
-		require.NoError(t, err)
-		assert.Same(t, known, same)
-		assert.Zero(t, time.Since(began))
-		group.Wait()
-		fresh, err := cache.Table(t.Context(), source, "", "t")
-		require.NoError(t, err)
-		assert.NotSame(t, known, fresh)
-		assert.Equal(t, 2, source.readsOf("t"))
 	})
 }
 

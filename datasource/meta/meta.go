@@ -44,11 +44,6 @@ const (
 	// timeToLive is how long a table stays cached. It limits how long a change can go unnoticed if no probe detects it,
 	// such as a change of privileges.
 	timeToLive = 15 * time.Minute
-	// recentMaxAge is the maximum age of a table that RecentIn returns.
-	recentMaxAge = 10 * time.Second
-	// readTimeFactor keeps slow reads rare. A table stays cached for at least readTimeFactor times as long as reading
-	// it took, up to timeToLive. A server with thousands of tables may have to examine all of them for one read.
-	readTimeFactor = 1000
 	// readTimeout is the minimum time that a read of a table gets, even if the caller's deadline is earlier. Otherwise,
 	// with a slow catalogue and short deadlines, no read would ever finish and no statement would succeed. It is also
 	// how long a caller waits for another caller's read.
@@ -104,15 +99,11 @@ type tableName struct {
 // entry is a cached table, or a read of a table that is in progress.
 type entry struct {
 	// done is closed when table or err has been set. Neither changes afterwards.
-	done         chan struct{}
-	table        *schema.Table
-	watch        *watch
-	err          error
-	readAt       time.Time
-	readDuration time.Duration
-	// former is the entry that this entry replaces. While the read is in progress, callers use former if it is recent
-	// enough for them.
-	former *entry
+	done   chan struct{}
+	table  *schema.Table
+	watch  *watch
+	err    error
+	readAt time.Time
 }
 
 // New returns an empty cache for a database of the given dialect.
@@ -135,25 +126,18 @@ func (c *Cache) Table(ctx context.Context, conn Queryer, schemaName, table strin
 // TableIn is like Table, but for a PostgreSQL connection whose search_path differs from that of new connections. path
 // may be any string that distinguishes this search_path from others.
 func (c *Cache) TableIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupWithKey(ctx, conn, timeToLive, tableName{schema: schemaName, table: table, path: path})
+	return c.lookupWithKey(ctx, conn, tableName{schema: schemaName, table: table, path: path})
 }
 
 // Lookup is like TableIn, but returns a table without a key with an empty PrimaryKey instead of ErrNoPrimaryKey.
 func (c *Cache) Lookup(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupMaxAge(ctx, conn, timeToLive, tableName{schema: schemaName, table: table, path: path})
+	return c.lookup(ctx, conn, tableName{schema: schemaName, table: table, path: path})
 }
 
-// RecentIn is like TableIn, but reads the table again if the cached definition is more than about ten seconds old.
-//
-// Deprecated: Use [Cache.TableIn].
-func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.lookupWithKey(ctx, conn, recentMaxAge, tableName{schema: schemaName, table: table, path: path})
-}
-
-// lookupWithKey is like lookupMaxAge, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
+// lookupWithKey is like lookup, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
 // cache, so that adding a key takes effect immediately.
-func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
-	t, err := c.lookupMaxAge(ctx, conn, maxAge, n)
+func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
+	t, err := c.lookup(ctx, conn, n)
 	if err != nil {
 		return t, err
 	}
@@ -164,23 +148,21 @@ func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Dur
 	return t, nil
 }
 
-// lookupMaxAge returns the cached table if it is not older than maxAge. A table that
-// was slow to read may be older (see readTimeFactor). Otherwise lookupMaxAge reads
-// the table, or waits for a read that another caller has started.
-func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
+// lookup returns the cached table, reads it, or waits for a read that another caller has started.
+func (c *Cache) lookup(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
 	session, ok := conn.(readingSession)
 	if !ok || !c.catalogue.explainsWrites {
-		return c.lookupEntry(ctx, conn, maxAge, n)
+		return c.lookupEntry(ctx, conn, n)
 	}
 	n.readOnly = false
 	forReads := n
 	forReads.readOnly = true
-	if session.ReadOnly() || (session.OnlyReads() && c.has(forReads, maxAge) && !c.has(n, maxAge)) {
-		return c.lookupEntry(ctx, conn, maxAge, forReads)
+	if session.ReadOnly() || (session.OnlyReads() && c.has(forReads) && !c.has(n)) {
+		return c.lookupEntry(ctx, conn, forReads)
 	}
-	t, err := c.lookupEntry(ctx, conn, maxAge, n)
+	t, err := c.lookupEntry(ctx, conn, n)
 	if session.OnlyReads() && sqlerr.ReadOnly(err) { // The whole session or server is read-only.
-		return c.lookupEntry(ctx, conn, maxAge, forReads)
+		return c.lookupEntry(ctx, conn, forReads)
 	}
 	return t, err
 }
@@ -194,15 +176,15 @@ type readingSession interface {
 }
 
 // has reports whether the cache holds a current entry for n, or is reading one.
-func (c *Cache) has(n tableName, maxAge time.Duration) bool {
+func (c *Cache) has(n tableName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.entries[n]
-	return e != nil && !e.expired(maxAge)
+	return e != nil && !e.expired()
 }
 
-// lookupEntry implements lookupMaxAge for one cache key.
-func (c *Cache) lookupEntry(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
+// lookupEntry implements lookup for one cache key.
+func (c *Cache) lookupEntry(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
 	if c.catalogue.versionQuery != "" {
 		rows, err := conn.Query(ctx, c.catalogue.versionQuery)
 		if err != nil {
@@ -211,7 +193,7 @@ func (c *Cache) lookupEntry(ctx context.Context, conn Queryer, maxAge time.Durat
 		n.path = fmt.Sprint(rows) // each migration changes the version, and so the cache key
 	}
 	for {
-		e, isNew := c.findOrAddEntry(n, maxAge)
+		e, isNew := c.findOrAddEntry(n)
 		if isNew {
 			return c.fill(ctx, conn, n, e)
 		}
@@ -264,34 +246,30 @@ func (c *Cache) Clear() {
 
 // findOrAddEntry returns the entry for a table. isNew is true if the entry has just been added, and the caller must
 // then call fill.
-func (c *Cache) findOrAddEntry(n tableName, maxAge time.Duration) (e *entry, isNew bool) {
+func (c *Cache) findOrAddEntry(n tableName) (e *entry, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	cached := c.entries[n]
-	if cached != nil && cached.former != nil && !cached.former.expired(maxAge) {
-		return cached.former, false // A new read is in progress, but the previous entry is recent enough for this caller.
-	}
-	if cached != nil && !cached.expired(maxAge) {
+	if cached != nil && !cached.expired() {
 		return cached, false
 	}
 	if len(c.entries) >= maxTables {
 		c.evict()
 	}
-	e = &entry{done: make(chan struct{}), former: cached}
+	e = &entry{done: make(chan struct{})}
 	c.entries[n] = e
 	return e, true
 }
 
 // expired reports whether the entry has expired, or has been made stale by a migration. A read in progress never
 // counts as expired.
-func (e *entry) expired(maxAge time.Duration) bool {
+func (e *entry) expired() bool {
 	select {
 	case <-e.done:
 		if e.watch != nil && e.watch.stale.Load() {
 			return true
 		}
-		minLifetime := min(readTimeFactor*e.readDuration, timeToLive)
-		return time.Since(e.readAt) >= max(maxAge, minLifetime)
+		return time.Since(e.readAt) >= timeToLive
 	default:
 		return false
 	}
@@ -323,13 +301,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n tableName, e *entry) (
 	e.err = errAbandoned
 	defer func() {
 		c.mu.Lock()
-		former := e.former
-		e.former = nil
-		switch {
-		case e.err == nil || c.entries[n] != e: // The read succeeded, or the entry has already been removed or replaced.
-		case former != nil && !isUnusableTable(e.err): // The read failed for a transient reason, so keep the previous entry.
-			c.entries[n] = former
-		default:
+		if e.err != nil && c.entries[n] == e { // The entry may already have been removed or replaced.
 			delete(c.entries, n)
 		}
 		c.mu.Unlock()
@@ -344,7 +316,6 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n tableName, e *entry) (
 	}
 	e.readAt = time.Now()
 	table, w, err := c.readWatched(ctx, conn, n)
-	e.readDuration = time.Since(e.readAt)
 	if err != nil {
 		e.err = fmt.Errorf("read the schema of table %s: %w", n, err)
 		return nil, e.err

@@ -175,7 +175,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 			return current == t || reflect.DeepEqual(current, t), nil
 		}
 		w.stale.Store(true)
-		current, err = c.lookupMaxAge(ctx, o.conn, timeToLive, w.name)
+		current, err = c.lookup(ctx, o.conn, w.name)
 		if err != nil {
 			return false, err
 		}

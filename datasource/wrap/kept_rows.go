@@ -44,20 +44,6 @@ type columnType struct {
 // databaseType is the type name of the column. A nil text means NULL.
 type Decode func(databaseType string, text []byte, dest any) error
 
-// Whole buffers rows, unless they are buffered already.
-//
-// Deprecated: Use [Keep].
-func Whole(rows driver.Rows, err error) (*KeptRows, error) {
-	if err != nil {
-		return nil, err
-	}
-	if kept, ok := rows.(*KeptRows); ok {
-		return kept, nil
-	}
-	kept, _, err := Keep(rows, 0 /* hiddenColumns */)
-	return kept, err
-}
-
 // Keep reads inner into memory and closes it.
 //
 // A wrapper may have appended columns to the application's query for its own use; hiddenColumns is their number. Keep

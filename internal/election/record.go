@@ -71,7 +71,7 @@ type View struct {
 	// Server identifies the store's primary server. It must change at a failover that can lose writes, and should stay
 	// the same across a restart.
 	Server uint64
-	// Shared is true while the store is used by a coordinator that takes no part in the election, such as an older node.
+	// Shared is true while the store is used by a coordinator that takes no part in the election, such as Seata's.
 	Shared bool
 	// Outside changes whenever a coordinator may have written to the store outside of a term.
 	Outside uint64

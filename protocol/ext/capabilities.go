@@ -1,6 +1,8 @@
 package ext
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -36,19 +38,18 @@ const (
 
 	// Extended means that the peer reads head maps.
 	Extended
-	// Listed means that the peer has sent a list of capabilities. If Listed is not set, the peer runs an older release,
-	// and the other bits are assumptions about that release.
+	// Listed means that the peer has sent a list of capabilities. The list may be empty.
 	Listed
 
-	CanWarn             // The node knows which kinds of ReportHazard are only warnings. Send those kinds to no other node.
+	CanWarn             // The node knows which kinds of ReportHazard are only warnings.
 	CanWaitLong         // The node honours the `qiao-timeout` of a Begin.
 	CanRevoke           // The node honours revocations, and the `qiao-xa-failure` of a Commit.
 	SeataUndo           // The client uses Seata's undo records, not the Go SDK's. The node distinguishes such clients.
-	CanTrackReads       // The node knows CheckRead and CheckWrites. Whether it serves them depends on its store and its cluster.
-	CanShowCalls        // The node knows the ReportHazard kind `unverified-call`. Send that kind to no other node.
+	CanTrackReads       // The node knows CheckRead and CheckWrites. Whether it serves them depends on its store.
+	CanShowCalls        // The node knows the ReportHazard kind `unverified-call`.
 	CanIdentify         // The node serves Identify.
-	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`. Send that kind to no other node.
-	CanWarnOfWrites     // The node knows the ReportHazard kinds `lost-update` and `outside-transaction`. Send those kinds to no other node.
+	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`.
+	CanWarnOfWrites     // The node knows the ReportHazard kinds `lost-update` and `outside-transaction`.
 )
 
 // capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
@@ -60,10 +61,12 @@ var capabilityNames = []string{
 	"write-warnings",
 }
 
-// The base capabilities of a coordinator node and of a client in this release. Callers add further capabilities to
-// them.
 const (
-	Node   = Extended | Listed | CanReserve | CanCheckTables | CanShare | CanClaim
+	// Node holds the capabilities of every coordinator node. Others depend on the node's configuration.
+	Node = Extended | Listed | CanReserve | CanCheckTables | CanShare | CanClaim | CanWaitLong | CanRevoke | SeataUndo | CanTrackReads
+	// Reports holds the further capabilities of a node that records hazards.
+	Reports = CanReport | CanWarn | CanShowCalls | CanShowHiddenErrors | CanWarnOfWrites
+	// Client holds the capabilities of every Go SDK.
 	Client = Extended | Listed | CanInquire
 )
 
@@ -100,13 +103,12 @@ func (c Capabilities) head() (h Head) {
 	return h
 }
 
-// parseCapabilities decodes the capabilities in h, and ignores unknown names. If h has no list, the peer is assumed to
-// have the capabilities in assumed.
-func parseCapabilities(h Head, assumed Capabilities) Capabilities {
+// parseCapabilities decodes the capabilities in h, and ignores unknown names.
+func parseCapabilities(h Head) Capabilities {
 	c := Extended.If(hasKey(h, protocol.HeadLevel))
 	list, ok := h[protocol.HeadCapabilities]
 	if !ok {
-		return c | assumed
+		return c
 	}
 	for name := range strings.SplitSeq(list, ",") {
 		if i := slices.Index(capabilityNames, name); name != "" && i >= 0 {
@@ -126,9 +128,9 @@ func (c Capabilities) If(condition bool) Capabilities {
 
 // Hello is sent with RegisterTM and RegisterRM. It describes the client to the coordinator.
 type Hello struct {
-	// `qiao` is 1, and enables the extensions. If the node has sent its list of capabilities, the client adds its own
-	// list to each RegisterRM. If the client sends no list, the node assumes `inquiry`. A client with `seata-undo`
-	// sends its list with both RegisterTM and RegisterRM, and omits `qiao`.
+	// `qiao` is 1, and enables the extensions. If the node has answered with `qiao`, the client adds its list of
+	// capabilities to each RegisterRM. A client with `seata-undo` sends its list with both RegisterTM and RegisterRM,
+	// and omits `qiao`.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 	// The application's secret. Sent with RegisterTM.
 	Token string `head:"qiao-token"`
@@ -146,14 +148,29 @@ type Hello struct {
 	// PostgreSQL database. The client registers a resource again when one of these identities changes, and after an
 	// inquiry without an XID.
 	Servers string `head:"qiao-servers"`
-	// The number of the Go SDK's preset (a numbered set of optional safety checks),
-	// or `none`. Sent with a RegisterRM that has the list of capabilities. Other
-	// clients and releases up to 0.5.0 omit the key, so their preset is unknown.
+	// Sent with each RegisterRM that has `qiao`; a node refuses the registration otherwise. The value is 2. The
+	// previous release of the Go SDK may also send 1 or `none`, which mean that it lacks safeguards.
 	Preset string `head:"qiao-preset"`
 }
 
-// NoPreset is the Hello.Preset of a client without a preset.
-const NoPreset = "none"
+// AllSafeguards is the value that the Go SDK sends as Hello.Preset.
+const AllSafeguards = "2"
+
+// LacksSafeguards reports whether e comes from a Go SDK of the previous release that runs without some or all of the
+// safeguards.
+func (e Hello) LacksSafeguards() bool { return e.Preset != "" && e.Preset != AllSafeguards }
+
+// ErrOldSDK is the reason why a node refuses a Go SDK that it does not support.
+var ErrOldSDK = errors.New("the program's release of Qiao is too old for this coordinator")
+
+// CheckRM returns an error that wraps ErrOldSDK if e, the Hello of a RegisterRM, comes from a Go SDK that is too old. It
+// returns nil for the clients of Seata and seata-go, and for the Java starter.
+func (e Hello) CheckRM() error {
+	if !e.Capabilities.GoSDK() || (e.Capabilities.Has(Listed) && e.Preset != "") {
+		return nil
+	}
+	return fmt.Errorf("%w: upgrade its module github.com/qiao-tx/qiao (docs/upgrading.md)", ErrOldSDK)
+}
 
 // Head encodes e.
 func (e Hello) Head() Head {
@@ -166,9 +183,8 @@ func (e Hello) Head() Head {
 
 // ParseHello decodes h.
 func ParseHello(h Head) Hello {
-	assumed := CanInquire.If(hasKey(h, protocol.HeadLevel))
 	return Hello{
-		Capabilities: parseCapabilities(h, assumed),
+		Capabilities: parseCapabilities(h),
 		Token:        h[protocol.HeadToken],
 		Databases:    h[protocol.HeadDatabases],
 		Servers:      h[protocol.HeadServers],
@@ -179,31 +195,31 @@ func ParseHello(h Head) Hello {
 // Welcome is sent with the response to a Hello that has `qiao` or `seata-undo`. It describes the node to the client.
 // The response to RegisterRM includes the list of capabilities only for a client with `seata-undo`.
 type Welcome struct {
-	// `qiao` is 1. If there is no list, assume `tables`, `sharing` and `claim`, and read `qiao-reserve`: the value 1
-	// means `reserve`, and `first` means `reserve,reserve-first`. Nodes that send a list also send `qiao-reserve`.
-	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-reserve"`
+	// `qiao` is 1.
+	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 	// The reason why the registration was refused. In most protocol versions, the body has no field for it.
 	Reason string `head:"qiao-reason"`
 }
 
 // Head encodes e.
 func (e Welcome) Head() Head {
-	reserve := flagText(e.Capabilities.Has(CanReserve))
-	if e.Capabilities.Has(CanReserve | ReserveFirst) {
-		reserve = protocol.ReserveFirst
-	}
-	return putNonEmpty(e.Capabilities.head(), protocol.HeadReserve, reserve, protocol.HeadReason, e.Reason)
+	return putNonEmpty(e.Capabilities.head(), protocol.HeadReason, e.Reason)
 }
 
 // ParseWelcome decodes h.
 func ParseWelcome(h Head) Welcome {
-	// An older Qiao node sends no list, so its capabilities are inferred from its other keys.
-	var assumed Capabilities
-	if hasKey(h, protocol.HeadLevel) {
-		reserve := h[protocol.HeadReserve]
-		assumed = CanCheckTables | CanShare | CanClaim
-		assumed |= CanReserve.If(reserve != "")
-		assumed |= ReserveFirst.If(reserve == protocol.ReserveFirst)
+	return Welcome{Capabilities: parseCapabilities(h), Reason: h[protocol.HeadReason]}
+}
+
+// ErrOldNode is the reason why the Go SDK or a node refuses a coordinator node that it does not support.
+var ErrOldNode = errors.New("the node runs a release of Qiao that is too old")
+
+// CheckNode returns an error that wraps ErrOldNode if e, the Welcome in the response to a successful RegisterTM, comes
+// from a Qiao node that is too old. It returns nil for Seata's coordinator.
+func (e Welcome) CheckNode() error {
+	missing := (Node | Reports.If(e.Capabilities.Has(CanReport))) &^ e.Capabilities
+	if !e.Capabilities.Has(Extended) || missing == 0 {
+		return nil
 	}
-	return Welcome{Capabilities: parseCapabilities(h, assumed), Reason: h[protocol.HeadReason]}
+	return fmt.Errorf("%w (it lacks %v): upgrade every node of the coordinator (docs/upgrading.md)", ErrOldNode, missing)
 }

@@ -48,21 +48,17 @@ func headOf(wire string) (h Head) {
 	return h
 }
 
-const olderNode = Extended | CanCheckTables | CanShare | CanClaim
-
 var examples = []example{
 	golden(ParseHello, Hello{Capabilities: Client, Databases: "a1,,b2"}, "qiao=1&qiao-capabilities=inquiry&qiao-databases=a1,,b2"),
-	golden(ParseHello, Hello{Capabilities: Extended | CanInquire, Token: "secret"}, "qiao=1&qiao-token=secret"),
+	golden(ParseHello, Hello{Capabilities: Extended, Token: "secret"}, "qiao=1&qiao-token=secret"),
 	golden(ParseHello, Hello{Capabilities: Extended | Listed}, "qiao=1&qiao-capabilities="),
 	golden(ParseHello, Hello{Capabilities: Listed | SeataUndo}, "qiao-capabilities=seata-undo"),
 	golden(ParseHello, Hello{}, ""),
-	golden(ParseHello, Hello{Preset: NoPreset}, "qiao-preset=none"),
+	golden(ParseHello, Hello{Preset: AllSafeguards}, "qiao-preset=2"),
 	golden(ParseHello, Hello{Servers: "s1@20,"}, "qiao-servers=s1@20,"),
-	golden(ParseWelcome, Welcome{Capabilities: Node}, "qiao=1&qiao-capabilities=reserve,tables,sharing,claim&qiao-reserve=1"),
-	golden(ParseWelcome, Welcome{Capabilities: Node | ReserveFirst}, "qiao=1&qiao-capabilities=reserve,reserve-first,tables,sharing,claim&qiao-reserve=first"),
-	golden(ParseWelcome, Welcome{Capabilities: olderNode | CanReserve}, "qiao=1&qiao-reserve=1"),
-	golden(ParseWelcome, Welcome{Capabilities: olderNode | CanReserve | ReserveFirst}, "qiao=1&qiao-reserve=first"),
-	golden(ParseWelcome, Welcome{olderNode, "no"}, "qiao=1&qiao-reason=no"),
+	golden(ParseWelcome, Welcome{Capabilities: Node}, "qiao=1&qiao-capabilities=reserve,tables,sharing,claim,long-timeouts,revocations,seata-undo,reads"),
+	golden(ParseWelcome, Welcome{Capabilities: Listed | ReserveFirst}, "qiao-capabilities=reserve-first"),
+	golden(ParseWelcome, Welcome{Extended, "no"}, "qiao=1&qiao-reason=no"),
 	golden(ParseWelcome, Welcome{}, ""),
 	golden(ParseBegin, Begin{BusinessKey: "order-4711"}, "qiao-key=order-4711"),
 	golden(ParseBegin, Begin{Idempotency: "5.07.09."}, "qiao-claim=5.07.09."),
@@ -126,10 +122,9 @@ var examples = []example{
 	golden(ParseFailure, Failure{Code: CodeMaxBranches}, "qiao-code=max-branches"),
 	golden(ParseFailure, Failure{Busy: Millis{20, true}, Again: protocol.MaybeWritten, Final: true}, "qiao-busy=20&qiao-again=unknown&qiao-refused=1"),
 	golden(first(ParseLink), Link{"a:8091", "b:8091", "b", Extended}, "qiao=1&qiao-node=a:8091&qiao-meant=b:8091&qiao-member=b"),
-	golden(first(ParseLink), Link{Node: "b:8091", Capabilities: CanHTTP}, "qiao-node=b:8091&qiao-http=1"),
-	golden(first(ParseLink), Link{Node: "b:8091", Capabilities: Listed | CanHTTP}, "qiao-node=b:8091&qiao-http=1&qiao-capabilities=http"),
+	golden(first(ParseLink), Link{Node: "b:8091", Capabilities: Listed | CanHTTP}, "qiao-node=b:8091&qiao-capabilities=http"),
 	golden(first(ParseChannel), Channel{Number: 7, Capabilities: Client}, "qiao-channel=7&qiao=1&qiao-capabilities=inquiry"),
-	golden(first(ParseChannel), Channel{7, netip.MustParseAddrPort("10.0.0.2:5"), true, CanInquire}, "qiao-channel=7&qiao-address=10.0.0.2:5&qiao-unnamed="),
+	golden(first(ParseChannel), Channel{7, netip.MustParseAddrPort("10.0.0.2:5"), true, Listed}, "qiao-channel=7&qiao-capabilities=&qiao-address=10.0.0.2:5&qiao-unnamed="),
 	golden(first(ParseUndelivered), Undelivered{"left", true}, "qiao-undelivered=left&qiao-gone="),
 	{
 		Forwarded{"shop:10.0.0.2:5", "g", true, true}, "qiao-client=shop:10.0.0.2:5&qiao-group=g&qiao=1&qiao-own-only=1",
@@ -145,12 +140,6 @@ func TestGoldenHeads(t *testing.T) {
 		assert.Equal(t, headOf(e.wire), e.encode(e.value), e.wire)
 		assert.Equal(t, e.value, e.decode(headOf(e.wire)), e.wire)
 	}
-}
-
-// An older node recognizes the Go SDK by the key `qiao`, and ignores the names of newer capabilities.
-func TestOnlyTheGoSDKIsAnnouncedWithQiao(t *testing.T) {
-	announced := Channel{Number: 7, Capabilities: Extended | Listed | SeataUndo}.Head()
-	assert.Equal(t, headOf("qiao-channel=7&qiao-capabilities=seata-undo"), announced)
 }
 
 func TestARequestKeyInApplicationData(t *testing.T) {
@@ -229,16 +218,12 @@ func TestAClientCannotForgeItsIdentity(t *testing.T) {
 	assert.Equal(t, headOf("qiao-client=a&qiao-group=&qiao-request=k"), got)
 }
 
-func TestWordsCountOnlyWithoutACode(t *testing.T) {
-	older := errors.New("it has 2 branches, as many as max-branches allows")
-	assert.Equal(t, CodeMaxBranches, CodeOf(ParseFailure(nil).Code.Wrap(older)))
-	assert.Equal(t, CodeRefused, CodeOf(CodeRefused.Wrap(older)))
+func TestCodeOfReadsTheCodeAndNotTheWording(t *testing.T) {
+	worded := errors.New("it has 2 branches, as many as max-branches allows")
+	assert.Empty(t, CodeOf(ParseFailure(nil).Code.Wrap(worded)))
+	assert.Equal(t, CodeRefused, CodeOf(CodeRefused.Wrap(worded)))
 	assert.Equal(t, CodeMaxBranches, CodeOf(fmt.Errorf("step: %w", CodeMaxBranches.Wrap(errors.New("reworded")))))
 	assert.Empty(t, CodeOf(nil))
-
-	const note = "qiao-note=the outcome of the batch is unknown"
-	assert.Equal(t, protocol.MaybeWritten, ParseNote(headOf(note)).Store)
-	assert.Equal(t, protocol.Unwritten, ParseNote(headOf(note+"&qiao-store=unwritten")).Store)
 }
 
 var sink Head

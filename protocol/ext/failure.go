@@ -2,7 +2,6 @@ package ext
 
 import (
 	"errors"
-	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -12,8 +11,7 @@ import (
 type Failure struct {
 	// The reason why the transaction refused a registration or a decision. `max-branches` means that it accepts no more
 	// branches. `refused` means that there is no detail beyond Seata's exception code. Treat unknown codes as
-	// `refused`. Older nodes send no code; instead of `max-branches`, their message contains "as many as max-branches
-	// allows".
+	// `refused`.
 	Code Code `head:"qiao-code"`
 	// The store has failed. `unwritten` means that the request had no effect. `unknown`, or any other value, means that
 	// the request may have been carried out. In that case, retry a registration only with its original `qiao-request`.
@@ -75,14 +73,10 @@ func (c Code) Wrap(err error) error {
 	return codedError{err, c}
 }
 
-// CodeOf returns the code attached to a request's error, or "" if there is none. Older nodes send no code, so it also
-// recognizes CodeMaxBranches by the wording of their message.
+// CodeOf returns the code attached to a request's error, or "" if there is none.
 func CodeOf(err error) Code {
 	if e, ok := errors.AsType[codedError](err); ok {
 		return e.code
-	}
-	if err != nil && strings.Contains(err.Error(), "as many as max-branches allows") {
-		return CodeMaxBranches
 	}
 	return ""
 }

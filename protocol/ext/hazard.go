@@ -77,26 +77,26 @@ const (
 
 // remedies holds the advice for each kind, worded for the Go SDK. Its keys also define the list of all kinds.
 var remedies = map[HazardKind]string{
-	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
+	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and keep client.CheckedCommits on so that such transactions roll back",
 	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated or that fail after they have written",
 	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
 	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
 	HazardMissingReceipt: "add Qiao's middleware to the called service, and undo what it has written outside of the transaction",
 	HazardLateWrite:      "finish all writes before the function or handler returns, or start them with tm.Go; redo a refused write only if its caller counted on it, not if the call was a duplicate or was given up",
 	HazardEarlyReply:     "start the promised work with tm.Go or, if it is no part of the transaction, make the call with the context of tm.Suspend",
-	HazardUnchecked:      "upgrade every node of the coordinator",
+	HazardUnchecked:      "check the transaction's data, and give the service only the addresses of Qiao's nodes: Seata's coordinator does not check commits",
 	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",
 	HazardTwoNames:       "give all services of the database the same ResourceID",
 	HazardFailover:       "check the transactions that ended shortly before; use synchronous replication",
 	HazardUndecided:      "if the row's holder rolled back, check what the application did with the statement's answer; if this is frequent, shorten the transactions that hold the row",
-	HazardRunningCall:    "if the application had given the call up, its work may have committed beside that of a fallback; wait for calls, cancel them, or start them with tm.Go; client.Config.Preset refuses this",
-	HazardStoredReply:    "if the transaction committed, check that the call's work was done; keep idempotency records in the service's database, so that they roll back too; client.Config.Preset refuses this",
-	HazardFailedXA:       "unless the service rolled the branch back on purpose, its work is lost: look for a failed PREPARE in the database's log, and redo it; client.Config.Preset and the setting xa-failure-rolls-back refuse this",
+	HazardRunningCall:    "if the application had given the call up, its work may have committed beside that of a fallback; wait for calls, cancel them, or start them with tm.Go",
+	HazardStoredReply:    "if the transaction committed, check that the call's work was done; keep idempotency records in the service's database, so that they roll back too, or give each attempt new idempotency keys",
+	HazardFailedXA:       "unless the service rolled the branch back on purpose, its work is lost: look for a failed PREPARE in the database's log, and redo it; client.PreparedBranches and the setting xa-failure-rolls-back refuse this",
 	HazardUnverifiedCall: "if the called service is written in Go, add Qiao's middleware to it, or its writes survive a rollback; call a third party with the context of tm.Suspend; a Java service with Seata's client needs no change",
 
-	HazardTwoCoordinators: "give every service the addresses of one coordinator only; to use several servers, make them one cluster or give them one store; preset 2 refuses this",
+	HazardTwoCoordinators: "give every service the addresses of one coordinator only; to use several servers, make them one cluster or give them one store",
 	HazardSharedTable:     "if both pools use the same rows, give them the same ResourceID if they have the same undo_log, and otherwise use the table through one of them",
-	HazardHiddenError:     "the transaction committed without the work that the exception prevented, so check its data; let the caller check the reply and return an error, or call with tm.AcceptErrors if the error is expected; preset 2 refuses this",
+	HazardHiddenError:     "the transaction committed without the work that the exception prevented, so check its data; let the caller check the reply and return an error, or call with tm.AcceptErrors if the error is expected",
 
 	// Only Qiao's Java starter reports these kinds.
 	HazardLostUpdate:         "if the transaction committed, correct the row; qiao.safe-defaults=true refuses such writes",

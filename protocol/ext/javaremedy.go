@@ -37,7 +37,7 @@ type javaWording struct {
 }
 
 var javaWordings = map[HazardKind]javaWording{
-	HazardOrphan: {"set tm.Config.Checked", "set qiao.checked=true", true},
+	HazardOrphan: {"keep client.CheckedCommits on", "set qiao.checked=true", true},
 	HazardLostXID: {
 		"let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
 		"let every proxy pass TX_XID (nginx: underscores_in_headers on)", false,
@@ -50,17 +50,16 @@ var javaWordings = map[HazardKind]javaWording{
 	HazardAlreadyUndone: {"use datasource.WithGlobalLocks", "use @GlobalLock", false},
 	HazardTwoNames:      {"the same ResourceID", "the same host, port and database in the JDBC URL", false},
 	HazardRunningCall: {
-		"wait for calls, cancel them, or start them with tm.Go; client.Config.Preset refuses this",
+		"wait for calls, cancel them, or start them with tm.Go",
 		"wait for asynchronous calls before the method returns", false,
 	},
-	HazardStoredReply: {"client.Config.Preset refuses this", "or give each attempt new idempotency keys", false},
 	HazardFailedXA: {
-		"client.Config.Preset and the setting xa-failure-rolls-back refuse this",
+		"client.PreparedBranches and the setting xa-failure-rolls-back refuse this",
 		"the coordinator's setting xa-failure-rolls-back refuses this, and so does qiao.checked=true", true,
 	},
 	HazardUnverifiedCall: {"call a third party with the context of tm.Suspend", "call a third party under Propagation.NOT_SUPPORTED", false},
 	HazardHiddenError: {
-		"return an error, or call with tm.AcceptErrors if the error is expected; preset 2 refuses this",
+		"return an error, or call with tm.AcceptErrors if the error is expected",
 		"throw an exception, or call inside Qiao.acceptErrors(() -> …) if the error is expected; qiao.refuse-hidden-errors=true refuses this", true,
 	},
 }

@@ -59,16 +59,16 @@ func OpOf(h Head) Op {
 	return OpCheckRows
 }
 
-// Confirm adds a flag to a response's head map to show that op was carried out. Clients need the flag because a newer
-// node may forward the request to an older leader, which would treat it as a plain CheckRows.
+// Confirm adds a flag to a response's head map to show that op was carried out. A coordinator that does not serve
+// op, such as Seata's or one whose store lacks the ability, treats the request as a plain CheckRows.
 func (op Op) Confirm(response Head) Head { return putNonEmpty(response, string(op), "1") }
 
 // Confirmed reports whether a response's head map has the flag that Confirm adds for op.
 func (op Op) Confirmed(response Head) bool { return response[string(op)] != "" }
 
 // AskSharing asks whether the coordinator grants shared locks. The request has the flag `qiao-sharing`, and no XID,
-// resource or rows. The response has the same flag if shared locks are granted. The result changes when the last node
-// of a cluster is upgraded, so cache it for a few seconds only.
+// resource or rows. The response has the same flag if shared locks are granted. On a shared store, the result changes
+// when a node is elected or its term ends, so cache it for a few seconds only.
 type AskSharing struct{}
 
 // Head encodes the request.
@@ -266,7 +266,7 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 // waiting, because other transactions are waiting for the caller. The caller is
 // always the victim of such a deadlock.
 //
-// The request also has a `qiao-wait` of 0, so that older nodes treat it as a CheckRows.
+// The request also has a `qiao-wait` of 0, so that a node that does not serve it treats it as a CheckRows.
 type CheckDecided struct {
 	// 0 in the first request, and the cursor from the first response in later requests. Transactions that began after
 	// the first response cause no conflict.
@@ -373,8 +373,7 @@ const GoneAfter = 5 * time.Second
 
 // KeepAlive reports that the initiator of the listed transactions is still running. Each of these transactions may be
 // rolled back once 5 seconds pass without another KeepAlive. Send it twice a second to every connected Qiao node, and
-// ignore the response. Nodes on a shared store relay it to each other. The request has no XID, resource or rows, so
-// older nodes treat it as an empty CheckRows.
+// ignore the response. Nodes on a shared store relay it to each other. The request has no XID, resource or rows.
 type KeepAlive struct {
 	// The XIDs, separated by spaces.
 	XIDs string `head:"qiao-keep-alive"`

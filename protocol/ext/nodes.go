@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"strconv"
-	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -29,9 +28,9 @@ type Link struct {
 	Meant string `head:"qiao-meant"`
 	// The target node's name in a cluster. It is needed because that node may know itself by another address.
 	Member string `head:"qiao-member"`
-	// The request lists only `keep-alive`, and the response lists the node's capabilities. If there is no list, the
-	// flag `qiao-http` means `http`. Nodes that send a list also send that flag.
-	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-http"`
+	// The request lists only `keep-alive`, and the response lists the node's capabilities. A node refuses a request
+	// without `keep-alive`, and a response without a list.
+	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 }
 
 // Head encodes e.
@@ -39,18 +38,16 @@ func (e Link) Head() Head {
 	return putNonEmpty(e.Capabilities.head(),
 		protocol.HeadNode, e.Node,
 		protocol.HeadMeant, e.Meant,
-		protocol.HeadMember, e.Member,
-		protocol.HeadHTTP, flagText(e.Capabilities.Has(CanHTTP)))
+		protocol.HeadMember, e.Member)
 }
 
 // ParseLink decodes h, and reports whether the registration comes from a node rather than a client.
 func ParseLink(h Head) (Link, bool) {
-	assumed := CanHTTP.If(h[protocol.HeadHTTP] != "")
 	link := Link{
 		Node:         h[protocol.HeadNode],
 		Meant:        h[protocol.HeadMeant],
 		Member:       h[protocol.HeadMember],
-		Capabilities: parseCapabilities(h, assumed),
+		Capabilities: parseCapabilities(h),
 	}
 	return link, hasKey(h, protocol.HeadNode)
 }
@@ -67,14 +64,13 @@ type Channel struct {
 	Address netip.AddrPort `head:"qiao-address"`
 	// Present with an empty value if the client may serve resources that it has not named.
 	Unnamed bool `head:"qiao-unnamed"`
-	// The client's capabilities. If there is no list, assume `inquiry`. `qiao` is sent only for the Go SDK, because
-	// older nodes recognize the Go SDK by that key.
+	// The client's capabilities. The list is sent even if it is empty.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 }
 
 // Head encodes e.
 func (e Channel) Head() Head {
-	h := putNonEmpty(announcedToNodes(e.Capabilities).head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
+	h := putNonEmpty(e.Capabilities.head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
 	if e.Address.IsValid() {
 		h[protocol.HeadAddress] = e.Address.String()
 	}
@@ -82,15 +78,6 @@ func (e Channel) Head() Head {
 		h[protocol.HeadUnnamed] = ""
 	}
 	return h
-}
-
-// announcedToNodes returns a client's capabilities in the form that is announced to other nodes. It clears Extended for any
-// client but the Go SDK, because older nodes recognize the Go SDK by that bit.
-func announcedToNodes(c Capabilities) Capabilities {
-	if c.GoSDK() {
-		return c
-	}
-	return c &^ Extended
 }
 
 // ParseChannel decodes h.
@@ -106,7 +93,7 @@ func ParseChannel(h Head) (e Channel, err error) {
 		}
 	}
 	e.Unnamed = hasKey(h, protocol.HeadUnnamed)
-	e.Capabilities = announcedToNodes(parseCapabilities(h, CanInquire))
+	e.Capabilities = parseCapabilities(h)
 	return e, nil
 }
 
@@ -193,8 +180,7 @@ type Note struct {
 	// 1 in the request. In the response: `done` on success, `moved` if the note does not have the expected value, or
 	// else the text of an error.
 	State string `head:"qiao-note"`
-	// Sent with an error, as in Failure. Older leaders omit the key; their error contains "the outcome of the batch is
-	// unknown" in place of `unknown`.
+	// Sent with an error, as in Failure.
 	Store string `head:"qiao-store"`
 }
 
@@ -211,13 +197,7 @@ func (e Note) Head() Head {
 }
 
 // ParseNote decodes h.
-func ParseNote(h Head) Note {
-	e := Note{h[protocol.HeadNote], h[protocol.HeadStore]}
-	if e.Store == "" && strings.Contains(e.State, "the outcome of the batch is unknown") {
-		e.Store = protocol.MaybeWritten
-	}
-	return e
-}
+func ParseNote(h Head) Note { return Note{h[protocol.HeadNote], h[protocol.HeadStore]} }
 
 // StripRequest removes the keys that only nodes may send from a client's request. A node sends these keys on behalf of
 // operators whose roles it has checked, so a client could use them to bypass that check.

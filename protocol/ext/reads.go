@@ -32,7 +32,7 @@ import (
 // data. Transactions that have locked a row without changing it cause no conflict.
 //
 // The response has a ReadChecked, and is valid only if it also has the flag `qiao-read`. A request without an XID only
-// tests for that flag. A cluster sets the flag once all its nodes are upgraded.
+// tests for that flag. On a shared store, only an elected node sets the flag.
 type CheckRead struct {
 	// The text of the query without its values, in at most 500 bytes.
 	Query string `json:"query"`
@@ -95,7 +95,7 @@ type ReadChecked struct {
 	QueueFor []uint64 `head:"qiao-queue-for"`
 	// The number of microseconds since the last commit of a transaction that changed one of the rows in one branch, and
 	// a table of `from` in another. An older query may show half of that transaction, and should run again. The key is
-	// absent without `from`, and up to release 0.6.0.
+	// absent without `from`.
 	WholeForMicros int64 `head:"qiao-whole-for"`
 	// A transaction of `branches` has changed one of the rows, or a table of `from`, in a branch that is not listed, and
 	// has committed since the snapshot began. So the snapshot has half of that transaction.
@@ -198,7 +198,7 @@ type CheckWrites struct {
 	RequestKey string `json:"request"`
 	// The changes, in the order in which they were made.
 	Rows []RowWrite `json:"rows"`
-	// The caller sends `beforeAlias`, which releases up to 0.6.0 do not.
+	// Always true. It tells a node of the previous release that the caller sends `beforeAlias`.
 	Aliases bool `json:"aliases,omitempty"`
 	// If the branch is an XA branch: the tables in which it has changed or locked rows. Its `rows` are the rows that the
 	// transaction has read there, with their committed values. Without this member, an XA branch counts as a writer of
@@ -326,4 +326,4 @@ func ParseStaleWrite(h Head) StaleWrite {
 
 // ReadLockAdvice is added to the report of a conflict or a contended row if the row's lock was taken by a query.
 const ReadLockAdvice = "a read holds this row: if no write depends on that query, run it with datasource.AllowDirty, " +
-	"or use preset 2 with a coordinator on the embedded log or with store.elect"
+	"or let plain queries lock nothing, which needs a coordinator on the embedded log or with store.elect, and no datasource.LockReads"

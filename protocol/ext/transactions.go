@@ -312,10 +312,8 @@ type Register struct {
 	// id of the branch that the first request registered. The key may end with a
 	// mark, a suffix by which the coordinator matches the branch with a receipt. If
 	// the client has the capability `seata-undo`, as Qiao's Java starter does, a
-	// successful response echoes the key. A missing echo means that a leader of an
-	// older release may have stored the branch without the key and its mark. The
-	// client must then leave the branch out of its receipt's count, or else the
-	// commit would report it as lost.
+	// successful response echoes the key. The client counts the branch in its
+	// receipt only after that echo.
 	RequestKey string `head:"qiao-request"`
 	// How long the node may hold the request while it waits for the rows to become free. The node may refuse sooner,
 	// for example on a shared store; the client should then poll. Without this key, the node expects the client to

@@ -19,12 +19,12 @@ func TestWorkByHandNeedsTheWordOfTheService(t *testing.T) {
 		report  ext.Report
 		advised bool
 	}{
-		"idle TCC":                 {protocol.TypeTCC, failed, ext.Report{}, true},
-		"TCC of an earlier SDK":    {protocol.TypeTCC, failed, ext.Report{Error: "old"}, false},
-		"TCC that may be done":     {protocol.TypeTCC, "no answer in time", ext.Report{}, false},
-		"idle saga":                {protocol.TypeSaga, failed, ext.Report{Step: step}, true},
-		"saga with an earlier SDK": {protocol.TypeSaga, failed, ext.Report{Step: step, Error: "old"}, false},
-		"step without a branch":    {protocol.TypeSaga, failed, ext.Report{Step: ext.Step{Branch: "9"}}, false},
+		"idle TCC":                   {protocol.TypeTCC, failed, ext.Report{}, true},
+		"TCC with a failed inquiry":  {protocol.TypeTCC, failed, ext.Report{Error: "old"}, false},
+		"TCC that may be done":       {protocol.TypeTCC, "no answer in time", ext.Report{}, false},
+		"idle saga":                  {protocol.TypeSaga, failed, ext.Report{Step: step}, true},
+		"saga with a failed inquiry": {protocol.TypeSaga, failed, ext.Report{Step: step, Error: "old"}, false},
+		"step without a branch":      {protocol.TypeSaga, failed, ext.Report{Step: ext.Step{Branch: "9"}}, false},
 	} {
 		s := &storage.State{
 			XID: "127.0.0.1:8091:1", Revision: 2, Branches: []storage.Branch{{ID: 2, Type: c.kind, Status: protocol.BranchRegistered}},

@@ -93,7 +93,7 @@ func (s *Server) readApplicationRequest(w http.ResponseWriter, httpReq *http.Req
 	sum := sha256.Sum256([]byte(caller.ApplicationID + ":" + keys[0]))
 	q.keyHash = [16]byte(sum[:])
 	if err := s.cfg.Applications.Supported(); err != nil {
-		return nil, apiError(operator.CodeUnavailable, "upgrade and start every node, each with http.allow", err.Error())
+		return nil, apiError(operator.CodeUnavailable, "start every node, each with http.allow", err.Error())
 	}
 	return q, nil
 }

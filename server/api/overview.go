@@ -217,7 +217,8 @@ func (s *Server) services(ctx context.Context, q *request) (any, error) {
 		}
 		items = append(items, operator.Service{
 			Application: c.ApplicationID, Group: c.Group, Address: strings.TrimPrefix(c.ClientID, c.ApplicationID+":"),
-			Version: c.Version.String(), Node: s.cfg.Address, Begins: c.TM, Resources: resources, Since: c.Since.UTC(), Preset: c.Preset,
+			Version: c.Version.String(), Node: s.cfg.Address, Begins: c.TM, Resources: resources, Since: c.Since.UTC(),
+			LacksSafeguards: c.LacksSafeguards,
 		})
 	}
 

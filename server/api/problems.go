@@ -102,8 +102,8 @@ func problemForService(state *storage.State, item *operator.Transaction, service
 	return p
 }
 
-// changedTable returns the table at which a dirty rollback stopped, or "" for any other failure. Older SDKs send no
-// structured report, so it falls back to parsing the error message.
+// changedTable returns the table at which a dirty rollback stopped, or "" for any other failure. If the failure
+// was stored without a structured report, it parses the error message.
 func changedTable(report, message string) string {
 	if d := rowdiff.Decode(report); d != nil {
 		row := d.Rows[0]

@@ -38,6 +38,7 @@ func (s *Server) stuckPage(ctx context.Context, q *request, f *filter, after int
 
 	peerFilter := operator.Filter{
 		Application: f.application, Group: f.group, Name: f.name, Resource: f.resource, XID: f.xidPrefix, OlderThan: q.duration("olderThan"),
+		Key: f.key, Search: f.search, Problem: f.problem.problems, Service: f.problem.service, Table: f.problem.table,
 		Stuck: true, Limit: limit,
 	}
 	if after > 0 {
@@ -52,32 +53,11 @@ func (s *Server) stuckPage(ctx context.Context, q *request, f *filter, after int
 
 	var pages []operator.Page[operator.Transaction]
 	for _, p := range queryPeers(ctx, s, q, fetch) {
-		p.value.Items, err = s.refilter(ctx, f, p.value.Items)
-		if err != nil {
-			return page, err
-		}
 		pages = append(pages, p.value) // An unreachable node contributes an empty page. The overview reports that node.
 	}
 	// Put the other nodes' pages first, so that their entries win among duplicates. One of those nodes may know that a
 	// transaction is blocking others.
 	return mergePages(append(pages, page), limit), nil
-}
-
-// refilter applies f to the transactions that another node has listed, and fills in their business keys and problems.
-// The other node may run an older release that supports neither.
-func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Transaction) (selected []operator.Transaction, err error) {
-	for _, item := range items {
-		state, err := s.cfg.Store.Load(ctx, item.XID)
-		if err != nil {
-			return nil, err
-		}
-		item.Key = state.Global.BusinessKey()
-		item.Problem = problemOf(&state, &item)
-		if state.Exists() && !state.Finished() && f.selects(&state) && f.problem.selects(&state, &item) {
-			selected = append(selected, item)
-		}
-	}
-	return selected, nil
 }
 
 // localStuckPage returns a page of the stuck transactions that this node knows of.

@@ -34,11 +34,7 @@ type branchData struct {
 }
 
 // withHeaders wraps the application data of a branch that has custom headers. It has the form of Seata's action
-// context, for two reasons:
-//   - Every release hides the sys:: keys of an action context, so the header values are never displayed.
-//   - An older node that does not support headers finds no URL in it, and retries later. If that node made the call
-//     without a header such as the tenant, the participant might not find the branch's work and treat the call as an
-//     empty rollback.
+// context, whose sys:: keys are hidden, so that the header values are never displayed.
 type withHeaders struct {
 	Context *branchData `json:"actionContext"`
 }

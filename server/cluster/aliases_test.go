@@ -16,7 +16,7 @@ func TestAnIdleServiceAtAnotherNodeIsAskedForItsDatabase(t *testing.T) {
 	a, b := w.start(), w.start()
 	waitLinked(a, b)
 	locate := func(c *client, application, resource, database string) {
-		hello := ext.Hello{Capabilities: ext.Client | ext.Listed, Databases: database, Servers: "server@0"}
+		hello := ext.Hello{Capabilities: ext.Client, Preset: ext.AllSafeguards, Databases: database, Servers: "server@0"}
 		who := protocol.Identity{Version: "2.5.0", ApplicationID: application, Group: "g"}
 		_, err := c.conn.Call(t.Context(), &protocol.RegisterRM{Identity: who, ResourceIDs: resource}, hello.Head())
 		require.NoError(t, err)

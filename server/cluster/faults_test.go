@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/native"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -48,7 +49,7 @@ func (w *world) startFakeNode() *fakeNode {
 		done := protocol.Result{Code: protocol.ResultSuccess}
 		switch r.Message.(type) {
 		case *protocol.RegisterTM:
-			err = conn.Reply(r, &protocol.RegisterTMResult{Result: done, Identified: true}, map[string]string{protocol.HeadNode: f.address})
+			err = conn.Reply(r, &protocol.RegisterTMResult{Result: done, Identified: true}, ext.Link{Node: f.address, Capabilities: ext.Node}.Head())
 		case *protocol.RegisterRM:
 			err = conn.Reply(r, &protocol.RegisterRMResult{Result: done, Identified: true}, nil)
 		case *protocol.UnregisterRM:
@@ -204,7 +205,7 @@ func acceptLink(t *testing.T, nc net.Conn, address string) {
 	require.NoError(t, err)
 	b, err := frame.Append(nil, &frame.Frame{
 		Version: frame.V2, MessageType: frame.Response, Codec: rpc.CodecSeata, ID: hello.ID,
-		Head: map[string]string{protocol.HeadNode: address}, Body: answer,
+		Head: ext.Link{Node: address, Capabilities: ext.Node}.Head(), Body: answer,
 	})
 	require.NoError(t, err)
 	require.NoError(t, nc.SetWriteDeadline(time.Now().Add(waitTimeout)))
@@ -225,7 +226,7 @@ func TestNewLinkEndsTheOldOne(t *testing.T) {
 			conn.Close(nil)
 			conn.Wait()
 		})
-		r, err := conn.Call(t.Context(), &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "a", protocol.HeadMeant: b.address})
+		r, err := conn.Call(t.Context(), &protocol.RegisterTM{}, ext.Link{Node: "a", Meant: b.address, Capabilities: ext.Listed | ext.CanKeepAlive}.Head())
 		require.NoError(t, err)
 		require.True(t, r.Message.(*protocol.RegisterTMResult).Identified)
 		return conn
@@ -280,7 +281,7 @@ func TestLinkThatDoesNotLast(t *testing.T) {
 		linked := make(chan struct{})
 		conn := rpc.New(nc, rpc.Options{Handler: func(conn *rpc.Conn, r rpc.Request) {
 			result := &protocol.RegisterTMResult{Result: protocol.Result{Code: protocol.ResultSuccess}, Identified: true}
-			if err := conn.Reply(r, result, map[string]string{protocol.HeadNode: address}); err != nil {
+			if err := conn.Reply(r, result, ext.Link{Node: address, Capabilities: ext.Node}.Head()); err != nil {
 				conn.Close(err)
 			}
 			close(linked)

@@ -76,17 +76,17 @@ func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
 	waitLinked(a, b)
-	for i, can := range []ext.Capabilities{0, ext.Extended | ext.Listed, ext.Extended, ext.Client} {
+	for i, can := range []ext.Capabilities{0, ext.Listed | ext.SeataUndo, ext.Extended | ext.Listed, ext.Client} {
 		name := strconv.Itoa(i)
 		c := a.client(name, "")
 		_, err := c.conn.Call(t.Context(), &protocol.RegisterRM{
 			Identity: protocol.Identity{Version: "2.5.0", ApplicationID: name}, ResourceIDs: name,
-		}, ext.Hello{Capabilities: can}.Head())
+		}, ext.Hello{Capabilities: can, Preset: ext.AllSafeguards}.Head())
 		require.NoError(t, err)
 		b.waitForRemoteRMs(i + 1)
 		reports := make(chan ext.Report, 1)
 		go func() { reports <- b.peers.Inquire(ext.Inquiry{Resource: name}, "") }()
-		if can == ext.Client || can == ext.Extended { // an older SDK announces only ext.Extended
+		if can == ext.Client {
 			r := <-c.orders
 			require.NoError(t, c.conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil))
 			require.True(t, (<-reports).Busy)

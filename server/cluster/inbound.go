@@ -26,10 +26,9 @@ var errReplaced = errors.New("the node has opened a new link")
 // connection. The local coordinator can then send them phase-two requests, which the
 // other node relays.
 type Guest struct {
-	mesh         *Mesh
-	conn         *rpc.Conn
-	node         string
-	capabilities ext.Capabilities
+	mesh *Mesh
+	conn *rpc.Conn
+	node string
 	// callers is used only by the connection's reader goroutine, so it needs no lock.
 	callers callerCache
 
@@ -52,20 +51,18 @@ func IsNode(head map[string]string) bool {
 func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	hello, _ := ext.ParseLink(r.Head)
 	from := hello.Node
-	if err := m.checkLink(from, hello.Meant, hello.Member); err != nil {
+	if err := m.checkLink(hello); err != nil {
 		Refuse(conn, r, err)
 		return nil
 	}
 
 	g := &Guest{
-		mesh: m, conn: conn, node: from, capabilities: hello.Capabilities,
+		mesh: m, conn: conn, node: from,
 		callers: make(callerCache), channels: make(map[uint64]*peers.Channel),
 	}
-	if g.capabilities.Has(ext.CanKeepAlive) {
-		// Close the link if the node falls silent. Its clients will have moved to other nodes, so phase-two requests
-		// must no longer be routed through it.
-		conn.LimitReadIdle(linkIdleTimeout)
-	}
+	// Close the link if the node falls silent. Its clients will have moved to other nodes, so phase-two requests
+	// must no longer be routed through it.
+	conn.LimitReadIdle(linkIdleTimeout)
 
 	m.mu.Lock()
 	oldGuest := m.guests[from]
@@ -92,10 +89,12 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	return g
 }
 
-// checkLink returns the reason to refuse a link, or nil. from is the dialer's address. wantAddress and wantName are the
-// address and the cluster node name that the dialer expects to reach.
-func (m *Mesh) checkLink(from, wantAddress, wantName string) error {
+// checkLink returns the reason to refuse the link that hello opens, or nil.
+func (m *Mesh) checkLink(hello ext.Link) error {
+	from, wantAddress, wantName := hello.Node, hello.Meant, hello.Member
 	switch {
+	case !hello.Capabilities.Has(ext.CanKeepAlive):
+		return oldNodeError(from)
 	case from == m.cfg.Address:
 		return fmt.Errorf("the coordinator at %s has reached itself, or another one has its address; give each an address of its own (advertise)", from)
 	case wantName != "" && m.cfg.Name != "": // in a Raft cluster, the name identifies the node
@@ -106,6 +105,11 @@ func (m *Mesh) checkLink(from, wantAddress, wantName string) error {
 		return fmt.Errorf("this is the coordinator %s, and not %s", m.cfg.Address, wantAddress)
 	}
 	return nil
+}
+
+// oldNodeError returns the reason to refuse a link from or to the node at address because of its release.
+func oldNodeError(address string) error {
+	return fmt.Errorf("%w: upgrade the coordinator at %.300s (docs/upgrading.md)", ext.ErrOldNode, address)
 }
 
 // Refuse replies to a request to open a link with a failure that gives the reason.

@@ -25,8 +25,7 @@ func (m *Mesh) RelayKeepAlive(from coordinator.Caller, keepAlive ext.KeepAlive) 
 }
 
 // MissesKeepAlives reports whether this node may be missing keep-alives from the clients of another listed node. That
-// is the case if the other node's link is down or silent, or if it runs an older release that does not relay
-// keep-alives.
+// is the case if the other node's link is down or silent.
 func (m *Mesh) MissesKeepAlives() bool {
 	nodes := m.cfg.Nodes()
 	m.mu.RLock()
@@ -36,8 +35,7 @@ func (m *Mesh) MissesKeepAlives() bool {
 			continue
 		}
 		g := m.guests[node.Address]
-		relaysKeepAlives := g != nil && g.capabilities.Has(ext.CanKeepAlive)
-		if !relaysKeepAlives || g.conn.Unheard() >= suspectAfter {
+		if g == nil || g.conn.Unheard() >= suspectAfter {
 			return true
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -32,14 +33,29 @@ func TestMissesKeepAlives(t *testing.T) {
 	require.False(t, a.MissesKeepAlives())
 	w.list(other)
 	require.True(t, a.MissesKeepAlives(), "no link")
-	link := ext.Link{Node: other, Meant: a.address, Capabilities: ext.Extended}
-	a.silentPeer(&protocol.RegisterTM{}, link.Head())
-	require.True(t, a.MissesKeepAlives(), "an earlier release")
-	link.Capabilities |= ext.Listed | ext.CanKeepAlive
+	link := ext.Link{Node: other, Meant: a.address, Capabilities: ext.Extended | ext.Listed | ext.CanKeepAlive}
 	conn := a.silentPeer(&protocol.RegisterTM{}, link.Head())
 	require.False(t, a.MissesKeepAlives())
 	eventually(t, a.MissesKeepAlives, "a silent link")
 	require.NoError(t, conn.Err())
+}
+
+func TestANodeThatRelaysNoKeepAlivesIsRefusedAsTooOld(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	a := w.start()
+	other := testenv.FreeAddress(t)
+	w.list(other)
+	nc, err := net.Dial("tcp", a.listening)
+	require.NoError(t, err)
+	conn := rpc.New(nc, rpc.Options{Version: frame.V2})
+	t.Cleanup(func() { conn.Close(nil); conn.Wait() })
+	r, err := conn.Call(t.Context(), &protocol.RegisterTM{}, ext.Link{Node: other, Meant: a.address, Capabilities: ext.Extended}.Head())
+	require.NoError(t, err)
+	result := r.Message.(*protocol.RegisterTMResult)
+	require.False(t, result.Identified)
+	require.Contains(t, result.Message, "too old: upgrade the coordinator at "+other)
+	require.True(t, a.MissesKeepAlives())
 }
 
 func TestKeepAlivesAreRelayedAndSilenceDisconnects(t *testing.T) {
@@ -48,7 +64,7 @@ func TestKeepAlivesAreRelayedAndSilenceDisconnects(t *testing.T) {
 	a, b := w.start(), w.start()
 	waitLinked(a, b)
 	conn := a.silentPeer(&protocol.RegisterRM{Identity: protocol.Identity{Version: protocol.SeataVersion, ApplicationID: "shop"}},
-		ext.Hello{Capabilities: ext.Client | ext.CanKeepAlive}.Head())
+		ext.Hello{Capabilities: ext.Client | ext.CanKeepAlive, Preset: ext.AllSafeguards}.Head())
 	_, err := conn.Call(t.Context(), &protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: b.address + ":1"}.Head())
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return b.Stats().Taken == 1 && conn.Err() != nil }, waitTimeout/3, 20*time.Millisecond)

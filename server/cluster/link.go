@@ -137,6 +137,8 @@ func (l *link) handshake(ctx context.Context, conn *rpc.Conn) error {
 		return fmt.Errorf("it refuses the link: %s", result.Message)
 	case other.Node != l.address:
 		return errors.New("it takes this node for a client: a coordinator of another kind or version has the address")
+	case !other.Capabilities.Has(ext.Listed):
+		return oldNodeError(l.address)
 	}
 	serves := other.Capabilities.Has(ext.CanHTTP)
 	l.servesHTTP.Store(&serves)

@@ -24,7 +24,7 @@ func TestFailedOrdersInTheConsole(t *testing.T) {
 	chromium := findBrowser(t)
 	server := testenv.Qiao(t, "--disk-reserve-mib", "0")
 	s := &shop{world: &world{T: t, address: server.Address(), driver: "pgx"}}
-	orders := s.open("orders", 2)
+	orders := s.open("orders", 0 /* without */)
 	for i := range 398 {
 		var cause error
 		switch i % 8 {
@@ -39,19 +39,22 @@ func TestFailedOrdersInTheConsole(t *testing.T) {
 		require.ErrorIs(t, err, cause)
 	}
 	b := s.books("stock", testenv.PostgreSQL(t), schema.PostgreSQL)
-	run(t, []string{"CONSOLE=http://" + s.address, "CHROMIUM=" + chromium, "PRESET1=" + s.readAndWrite(b, 1), "PRESET2=" + s.readAndWrite(b, 2)},
+	locked := s.readAndWrite(b, "locked", datasource.Config{Isolation: datasource.LockReads})
+	checked := s.readAndWrite(b, "checked", datasource.Config{})
+	run(t, []string{"CONSOLE=http://" + s.address, "CHROMIUM=" + chromium, "LOCKED=" + locked, "CHECKED=" + checked},
 		"node", "--test", "dev/failures.js")
 }
 
 // readAndWrite runs a plain query, a locking query and an update, each on a different row, and then rolls the
 // transaction back. It returns the XID.
-func (s *shop) readAndWrite(b *serviceDB, preset int) string {
-	c := s.open(b.service, preset)
-	db, err := datasource.Open(s.Context(), c.RM(), datasource.Config{Driver: s.driver, DSN: b.dsn})
+func (s *shop) readAndWrite(b *serviceDB, key string, cfg datasource.Config) string {
+	c := s.open(b.service, 0 /* without */)
+	cfg.Driver, cfg.DSN = s.driver, b.dsn
+	db, err := datasource.Open(s.Context(), c.RM(), cfg)
 	require.NoError(s, err)
 	s.Cleanup(func() { assert.NoError(s, db.Close()) })
 	s.exec(b.plain, "INSERT INTO stock VALUES ('bolt', 100) ON CONFLICT DO NOTHING")
-	return s.order(c, fmt.Sprint("preset-", preset), func(ctx context.Context) error {
+	return s.order(c, key, func(ctx context.Context) error {
 		var amount int
 		require.NoError(s, db.QueryRowContext(ctx, "SELECT amount FROM stock WHERE item = 'cap'").Scan(&amount))
 		require.NoError(s, db.QueryRowContext(ctx, "SELECT amount FROM stock WHERE item = 'bolt' FOR UPDATE").Scan(&amount))

@@ -71,7 +71,7 @@ func TestHazardsInTheConsole(t *testing.T) {
 	run(t, []string{"CONSOLE=http://" + s.address, "CHROMIUM=" + chromium, "SEEN=" + string(answer)}, "node", "--test", "dev/hazards.js")
 }
 
-// shop holds two order services, safe with a preset and lax without a preset, and the stock service that both call.
+// shop holds two order services, safe with all safeguards and lax without CheckedCommits, and the stock service that both call.
 type shop struct {
 	*world
 	safe, lax *client.Client
@@ -82,11 +82,11 @@ type shop struct {
 
 func newShop(w *world) *shop {
 	s := &shop{world: w, entered: make(chan struct{}, 1)}
-	s.safe = s.open("ORDERS", 1)
-	s.lax = s.open("RETURNS", 0)
+	s.safe = s.open("ORDERS", 0 /* without */)
+	s.lax = s.open("RETURNS", client.CheckedCommits)
 	b := w.books("STOCK", testenv.PostgreSQL(w), schema.PostgreSQL)
 	w.exec(b.plain, `CREATE TABLE "ITEMS" (id SERIAL PRIMARY KEY)`)
-	db, err := datasource.Open(w.Context(), s.open("STOCK", 1).RM(), datasource.Config{Driver: w.driver, DSN: b.dsn, ResourceID: "STOCK-DB"})
+	db, err := datasource.Open(w.Context(), s.open("STOCK", 0 /* without */).RM(), datasource.Config{Driver: w.driver, DSN: b.dsn, ResourceID: "STOCK-DB"})
 	require.NoError(w, err)
 	s.stock = httptest.NewServer(qiaohttp.Middleware(s.handler(db), qiaohttp.Config{}))
 	w.Cleanup(func() {
@@ -96,8 +96,8 @@ func newShop(w *world) *shop {
 	return s
 }
 
-func (s *shop) open(application string, preset int) *client.Client {
-	c, err := client.Open(s.Context(), client.Config{Addresses: []string{s.address}, ApplicationID: application, Preset: preset})
+func (s *shop) open(application string, without client.Safeguards) *client.Client {
+	c, err := client.Open(s.Context(), client.Config{Addresses: []string{s.address}, ApplicationID: application, Without: without})
 	require.NoError(s, err)
 	s.Cleanup(func() { assert.NoError(s, c.Close(context.Background())) })
 	return c

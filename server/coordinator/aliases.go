@@ -10,7 +10,7 @@ import (
 
 // Clients may use different resource ids for the same database, for example if they connect through different host
 // names. These ids are aliases of each other. A lock is stored only under the resource id of its branch, because
-// Seata's coordinators and earlier releases look for it there. So a request queues for its rows, and checks for locks,
+// Seata's coordinators look for it there. So a request queues for its rows, and checks for locks,
 // under every alias.
 //
 // An alias may be wrong: a clone of a database can be indistinguishable from the original. A conflict under an alias

@@ -23,7 +23,7 @@ var javaBytes = regexp.MustCompile(`[:,_]\[(-?\d{1,3}(, -?\d{1,3})*)?\]`)
 //
 // Instead, the row is locked under the SDK's name, and its pieces are locked in
 // shared mode. Shared pieces do not conflict with equal pieces of other rows. They
-// still conflict with exclusive pieces, which earlier releases lock, and which the
+// still conflict with exclusive pieces, which stored branches may hold, and which the
 // SDK locks for a text key that looks like an array.
 //
 // For example, "t:[1, -101]" becomes "t:[1, -101];t:0x019b", and the part before the

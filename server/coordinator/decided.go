@@ -63,7 +63,7 @@ func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, hea
 	// Among nodes that share a store, one node, the arbiter, keeps the lock queue.
 	// Forward a waiting query to it, because only the arbiter knows which
 	// transactions wait for the client, and can detect a deadlock. If the arbiter
-	// fails or does not know the request, answer here.
+	// fails, answer here.
 	hasArbiter := c.sharesStore() && c.cfg.Arbiter != nil
 	if q.isWaiting() && hasArbiter && !ext.IsForwarded(head) {
 		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, answerHead map[string]string, err error) {

@@ -65,7 +65,7 @@ func TestInitiatorIsNotBlamedForTheCoordinator(t *testing.T) {
 		jump.Add(int64(pastLease))
 		survives(time.Second, "a stall")
 		misses.Store(true)
-		survives(pastLease, "an older node")
+		survives(pastLease, "a node whose link is down")
 		require.NoError(t, b.c.Drain(t.Context()))
 		survives(pastLease, "a shutdown")
 		b.c.Close()

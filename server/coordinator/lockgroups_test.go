@@ -54,7 +54,7 @@ func TestLockGroupsAreExclusiveInDoubt(t *testing.T) {
 		}
 		require.Zero(t, register("t:2", "3:a"))
 		b.store.groups = true
-		require.NotZero(t, register("t:2", "3:a"), "it was locked beside an older node")
+		require.NotZero(t, register("t:2", "3:a"), "it was locked without its group")
 		require.NotZero(t, b.registerShared(b.begin(time.Minute), "t:2", "3"))
 
 		require.Zero(t, register("t:1", "3:a"))

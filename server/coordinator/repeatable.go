@@ -73,7 +73,7 @@ func (r *repeatableReads) status(xid string) (known bool, _ ext.Invalid) {
 // service may also run queries unchecked. The result is the reason.
 func (r *repeatableReads) refuseUnaware(xid, query string) string {
 	reason := "the query [" + query + "] comes from a service that does not know that the transaction has repeatable reads; " +
-		"upgrade its SDK, and call it directly from Go through Qiao's middleware"
+		"call it directly from Go through Qiao's middleware"
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.validator.Invalidate(sequenceOf(xid), ext.Invalid{Reason: reason, Permanent: true})

@@ -64,7 +64,7 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 		// A valid answer either grants the rows or names the conflict.
 		explained := result != nil && (result.Lockable || conflict.Message != "")
 		if err != nil || !explained {
-			// The arbiter is unreachable, or runs an older version, so reserve locally.
+			// The arbiter is unreachable or has failed, so reserve locally.
 			c.reserveHere(from, m, ext.ParseReserve(head), reply)
 			return
 		}

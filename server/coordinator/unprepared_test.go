@@ -32,6 +32,6 @@ func TestCommitAfterAFailedXABranch(t *testing.T) {
 		x = b.begin(time.Minute)
 		b.ask(java, &protocol.BranchReport{XID: x, BranchID: b.register(x, protocol.TypeXA, "orders", ""), Status: protocol.BranchPhaseOneFailed})
 		b.askWith(ours, commitOf(x), ext.Commit{RollbackOnXAFailure: true}.Head())
-		require.Equal(t, protocol.StatusRollbacked, b.status(x), "as an initiator with the preset asks")
+		require.Equal(t, protocol.StatusRollbacked, b.status(x), "as an initiator with PreparedBranches asks")
 	})
 }

@@ -63,10 +63,10 @@ func (s *coordinatorServer) electionNotices() []operator.Warning {
 	}
 	notice := operator.Warning{
 		Node: s.address, Found: "no node is elected, so each query in a global transaction locks its rows, and repeatable reads are refused",
-		Remedy: "set store.elect on all nodes, once no older node and no Java coordinator uses the store (docs/stores.md)",
+		Remedy: "set store.elect on all nodes, once no Java coordinator uses the store (docs/stores.md)",
 	}
 	if s.elector != nil {
-		notice.Remedy = "another coordinator uses the store without store.elect: set it there, upgrade that node, or stop Java's coordinator"
+		notice.Remedy = "another coordinator uses the store without store.elect: set it there, or stop Java's coordinator"
 	}
 	return []operator.Warning{notice}
 }

@@ -1,11 +1,13 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/gateway"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -73,7 +75,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 		}
 	}
 	if err := s.allServeHTTP(); err != nil && s.cfg.HTTP.Allow != "" {
-		warn("upgrade and start every node, each with http.allow", "begins and branches over HTTP are refused: %v", err)
+		warn("start every node, each with http.allow", "begins and branches over HTTP are refused: %v", err)
 	}
 	if s.configWarnings != nil {
 		for _, w := range s.configWarnings() {
@@ -81,8 +83,11 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 		}
 	}
 	for _, r := range s.refusedApplications() {
-		warn("give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself",
-			"it refuses %.100s at %s, whose transactions wait: %v", r.Application, r.From, r.Why)
+		remedy := "give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself"
+		if errors.Is(r.Why, ext.ErrOldSDK) {
+			remedy = "build it with this server's release of Qiao, and deploy it again"
+		}
+		warn(remedy, "it refuses %.100s at %s, whose transactions wait: %v", r.Application, r.From, r.Why)
 	}
 	doubles := s.peers.Doubles() // databases that are registered under two resource ids
 	for _, d := range doubles[:min(len(doubles), maxAliasWarnings)] {

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -76,13 +77,15 @@ func TestRegistration(t *testing.T) {
 			who := protocol.Identity{Version: "2.5.0", ApplicationID: "app", Group: "g"}
 			c.send(frame.Request, 1, &protocol.RegisterTM{Identity: who}, head)
 			f, m := c.receive()
-			require.Equal(t, qiao, f.Head[protocol.HeadReserve] != "")
 			require.Equal(t, qiao, f.Head[protocol.HeadCapabilities] == "reserve,tables,sharing,claim,long-timeouts,revocations,seata-undo,reads")
 			delete(f.Head, protocol.HeadCapabilities)
-			delete(f.Head, protocol.HeadReserve)
 			require.Equal(t, head, f.Head)
 			require.Equal(t, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: "2.5.0"}, m)
-			c.send(frame.OneWay, 2, &protocol.RegisterRM{Identity: who, ResourceIDs: "db1,db2"}, head)
+			var hello ext.Hello
+			if qiao {
+				hello = ext.Hello{Capabilities: ext.Client, Preset: ext.AllSafeguards}
+			}
+			c.send(frame.OneWay, 2, &protocol.RegisterRM{Identity: who, ResourceIDs: "db1,db2"}, hello.Head())
 			f, m = c.receive()
 			require.Equal(t, head, f.Head)
 			require.Equal(t, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: "2.5.0"}, m)
@@ -100,6 +103,37 @@ func TestRegistration(t *testing.T) {
 			}, from)
 			require.NoError(t, c.Close())
 			require.Eventually(t, func() bool { return w.cfg.Peers.Stats() == peers.Stats{} }, patience, time.Millisecond)
+		})
+	}
+}
+
+func TestOnlyAGoSDKThatIsTooOldIsRefused(t *testing.T) {
+	for name, test := range map[string]struct {
+		head     ext.Head
+		admitted bool
+	}{
+		"Seata's client or seata-go":                {nil, true},
+		"the starter":                               {ext.Head{"qiao-capabilities": "seata-undo"}, true},
+		"the previous release without safeguards":   {ext.Head{"qiao": "1", "qiao-capabilities": "inquiry", "qiao-preset": "none"}, true},
+		"the previous release with some safeguards": {ext.Head{"qiao": "1", "qiao-capabilities": "inquiry,keep-alive", "qiao-preset": "1"}, true},
+		"all safeguards":                            {ext.Head{"qiao": "1", "qiao-capabilities": "inquiry,keep-alive", "qiao-preset": "2"}, true},
+		"release 0.5.0":                             {ext.Head{"qiao": "1", "qiao-capabilities": "inquiry"}, false},
+		"release 0.3.0":                             {ext.Head{"qiao": "1"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, nil)
+			c := w.dial()
+			c.send(frame.Request, 1, &protocol.RegisterRM{Identity: shop, ResourceIDs: "db"}, test.head)
+			f, m := c.receive()
+			require.Equal(t, test.admitted, m.(*protocol.RegisterRMResult).Identified)
+			if test.admitted {
+				require.Empty(t, w.Refused())
+				return
+			}
+			require.Contains(t, ext.ParseWelcome(f.Head).Reason, "too old for this coordinator: upgrade its module")
+			require.Empty(t, w.coordinator.resourcesUp())
+			require.Len(t, w.Refused(), 1, "an operator is told")
+			require.ErrorIs(t, w.Refused()[0].Why, ext.ErrOldSDK)
 		})
 	}
 }

@@ -86,6 +86,21 @@ func (s *session) authenticate(r rpc.Request, identity *protocol.Identity) error
 	return s.server.admitProgram(s, p)
 }
 
+// admitRM returns the reason to refuse the registration of a resource manager: its credentials, or a Go SDK that is too
+// old. The Go SDK uses a connection only after that registration, so the refusal also stops its transaction manager.
+func (s *session) admitRM(r rpc.Request, identity *protocol.Identity, hello ext.Hello) error {
+	if err := s.authenticate(r, identity); err != nil {
+		return err
+	}
+	err := hello.CheckRM()
+	if err != nil {
+		s.server.mu.Lock()
+		defer s.server.mu.Unlock()
+		s.server.recordRefusal(clientOrigin{identity.ApplicationID, s.from}, err, time.Now())
+	}
+	return err
+}
+
 // admitProgram verifies the proof p and records the session's identity. If the proof is invalid, it records the refusal
 // for Refused and returns the reason.
 //
@@ -100,7 +115,9 @@ func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 		s.recordRefusal(client, err, p.At)
 		return err
 	}
-	delete(s.refused, client)
+	if !errors.Is(s.refused[client].Why, ext.ErrOldSDK) { // Valid credentials do not cure that refusal.
+		delete(s.refused, client)
+	}
 	if principal.Beside {
 		s.warnOfSidecar(ses.from)
 	}
@@ -134,8 +151,8 @@ func (s *Server) recordRefusal(client clientOrigin, why error, now time.Time) {
 	s.refused[client] = r
 }
 
-// Refused describes an application whose registration was refused because of its credentials. Its transactions cannot
-// proceed until it is admitted.
+// Refused describes an application whose registration was refused because of its credentials or its SDK's
+// release. Its transactions cannot proceed until it is admitted.
 type Refused struct {
 	Application string
 	From        netip.Addr
@@ -153,8 +170,8 @@ const (
 	maxRefused = 10
 )
 
-// shouldLogRefusal rate-limits the log messages about a refused application, which retries every few seconds until its
-// credentials are fixed. It reports whether this refusal should be logged.
+// shouldLogRefusal rate-limits the log messages about a refused application, which retries every few seconds until it
+// is admitted. It reports whether this refusal should be logged.
 func (s *Server) shouldLogRefusal(client clientOrigin) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,17 +10,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// linkHead returns the head map with which the node "b" opens a link to the node at the address meant.
+func linkHead(meant string) ext.Head {
+	return ext.Link{Node: "b", Meant: meant, Capabilities: ext.Extended | ext.Listed | ext.CanKeepAlive}.Head()
+}
+
 // registerAsNode registers as the node "b", which wants to reach the node at the address meant. It returns the
 // response.
 func (c *client) registerAsNode(meant string) *protocol.RegisterTMResult {
 	c.t.Helper()
-	c.send(frame.Request, 1, &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: meant})
+	c.send(frame.Request, 1, &protocol.RegisterTM{}, linkHead(meant))
 	_, m := c.receive()
 	return m.(*protocol.RegisterTMResult)
 }
@@ -81,8 +87,8 @@ func TestAServerOutsideOfItsClusterTakesNoClients(t *testing.T) {
 	c.closedByServer()
 }
 
-// A link identifies its target node by name, whatever address the other nodes use for it. A node of an earlier release
-// sends no name, so the address is compared instead.
+// A link identifies its target node by name, whatever address the other nodes use for it. If the dialer knows
+// no name, the address is compared instead.
 func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 	w := newWorld(t, func(cfg *Config) {
 		cfg.Mesh = cluster.New(cluster.Config{Address: "a", Name: "one", Peers: cfg.Peers, Requests: cfg.Coordinator, Logger: cfg.Logger})
@@ -92,7 +98,7 @@ func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 		taken         bool
 	}{{"a", "", true}, {"c", "", false}, {"c", "one", true}, {"a", "two", false}} {
 		c := w.dial()
-		head := map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: test.meant}
+		head := linkHead(test.meant)
 		if test.member != "" {
 			head[protocol.HeadMember] = test.member
 		}
@@ -139,7 +145,7 @@ func TestNodesThatAreRefused(t *testing.T) {
 	require.False(t, w.dial().registerAsNode("c").Identified)
 	c := w.dial()
 	c.registerTM("2.5.0")
-	c.send(frame.Request, 2, &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: "a"})
+	c.send(frame.Request, 2, &protocol.RegisterTM{}, linkHead("a"))
 	c.closedByServer()
 	w.eventuallyLogs(errBothClientAndNode.Error())
 	for _, m := range []protocol.Message{

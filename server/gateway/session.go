@@ -135,7 +135,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		// The request key identifies a registration that is sent twice. Move it from
 		// the head into the application data, so that the branch is not mistaken for
 		// a branch of the Go SDK.
-		ext.MoveRequestKey(b, head) // Convert here rather than at the leader, which may run an older release.
+		ext.MoveRequestKey(b, head)
 	}
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
@@ -289,14 +289,14 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if s.closeIfOutside() {
 		return
 	}
-	if err := s.authenticate(r, &m.Identity); err != nil {
+	hello := ext.ParseHello(r.Head)
+	if err := s.admitRM(r, &m.Identity, hello); err != nil {
 		s.logRefusal(&m.Identity, err)
 		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, err.Error()))
 		return
 	}
-	hello := ext.ParseHello(r.Head)
 	s.channel.SetCapabilities(hello.Capabilities)
-	s.channel.SetPreset(hello.Preset) // The preset is the numbered set of safeguards that a Go client has enabled.
+	s.channel.SetLacksSafeguards(hello.LacksSafeguards())
 	if hello.Capabilities.Has(ext.CanKeepAlive) {
 		// Detect a dead host quickly, so that the rollback requests go to another process.
 		s.conn.LimitReadIdle(ext.GoneAfter - time.Second)
@@ -373,9 +373,7 @@ func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 
 // capabilities returns the protocol extensions that the server announces to clients.
 func (s *Server) capabilities() ext.Capabilities {
-	const always = ext.Node | ext.CanWaitLong | ext.CanRevoke | ext.SeataUndo | ext.CanTrackReads
-	const reports = ext.CanReport | ext.CanWarn | ext.CanShowCalls | ext.CanShowHiddenErrors | ext.CanWarnOfWrites
-	return always | ext.ReserveFirst.If(s.sharesStore()) | reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
+	return ext.Node | ext.ReserveFirst.If(s.sharesStore()) | ext.Reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
 }
 
 // welcomeHead returns the head map for the response to the registration r, with the server's capabilities and the reason

@@ -46,7 +46,7 @@ const (
 	kindOmitted   operator.EventKind = "omitted"
 	kindMaxRounds operator.EventKind = "max rounds"
 	kindHazard    operator.EventKind = "hazard"
-	// kindRetried has the XID of the retry as its subject. Earlier releases show it as an event.
+	// kindRetried has the XID of the retry as its subject.
 	kindRetried operator.EventKind = "retried as"
 )
 
@@ -56,8 +56,7 @@ const (
 	extraCall      = "call"
 	extraOffending = "offending"
 	extraService   = "service"
-	// extraBranch is the branch id of a hazard. It is not stored in entry.branch, because earlier releases would then
-	// show a branch that never ended.
+	// extraBranch is the branch id of a hazard. It is not stored in entry.branch, which would start a branch in the timeline.
 	extraBranch = "branch"
 )
 
@@ -81,7 +80,7 @@ type entry struct {
 	// tables is a list of table names, separated by semicolons. detail is a free text, such as an error message.
 	tables, detail string
 	// extra is the name of the compensation, in an entry for the start of a saga step. In other entries it holds
-	// storage.Labels, which earlier releases ignore.
+	// storage.Labels.
 	extra string
 }
 

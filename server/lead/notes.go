@@ -15,8 +15,7 @@ import (
 
 // This file forwards the writes of notes, the store's small records such as users'
 // accounts, to the leader of the Raft cluster. A note travels inside a
-// BranchRegister request, because that request has the longest text field. Its XID
-// matches no transaction, so a leader of an earlier version refuses it.
+// BranchRegister request, because that request has the longest text field.
 
 // swapRequest is the JSON form of a forwarded SwapNote call.
 type swapRequest struct {
@@ -79,7 +78,7 @@ func (r *Router) swapError(leader string, head map[string]string, err error) err
 	case ext.ParseFailure(head).Again != "":
 		return fmt.Errorf("%w: the cluster has just changed its leader", storage.ErrUnavailable)
 	}
-	return fmt.Errorf("%w: the leader is of a version without accounts: upgrade all nodes of the cluster first", storage.ErrUnavailable)
+	return fmt.Errorf("%w: node %s has not handled the request", storage.ErrUnavailable, leader)
 }
 
 // handleForwardedSwap runs on the leader. It executes a forwarded swapRequest and replies with the result.

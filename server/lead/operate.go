@@ -71,7 +71,7 @@ func (r *Router) operateError(leader string, head map[string]string, err error) 
 	case !understood && ext.ParseFailure(head).Again != "":
 		return unavailableError("the cluster has just changed its leader, so nothing was done", "try again")
 	case !understood:
-		return unavailableError("the leader is of a version without operators' actions, so nothing was done", "upgrade all nodes of the cluster first")
+		return unavailableError("the leader has not handled the request, so nothing was done", "ask the leader itself, at "+leader)
 	case answer.JSON == "": // The response has JSON only if the action failed.
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 // as the stock of a best seller. The server reports such rows with hints for
 // reducing the waits. A counter is a column that is only added to or subtracted
 // from. If the services declare it in the SDK's Config.Counters, their transactions
-// can share the row's lock. A preset is a numbered set of the SDK's safety checks.
+// can share the row's lock.
 
 // HotRow describes a row that has had lock conflicts in the last one to two minutes.
 type HotRow struct {
@@ -25,7 +25,7 @@ type HotRow struct {
 	Counters string `json:"counters,omitempty"`
 	// CounterCondition states when it is safe to declare the Counters. Qiao cannot check this condition.
 	CounterCondition string `json:"counterCondition,omitempty"`
-	// HeldByRead means that a query has locked the row, as under preset 1.
+	// HeldByRead means that a query has locked the row, for example with datasource.LockReads.
 	HeldByRead bool `json:"heldByRead,omitempty"`
 }
 

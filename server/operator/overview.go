@@ -142,8 +142,9 @@ type Service struct {
 	Begins    bool      `json:"begins"`
 	Resources []string  `json:"resources"`
 	Since     time.Time `json:"since"`
-	// Preset is the number of a Go service's preset, or "none". Java clients and older SDKs do not report it.
-	Preset string `json:"preset,omitempty"`
+	// LacksSafeguards means that the service was built with the previous release of the Go SDK, and runs without some or
+	// all of the safeguards.
+	LacksSafeguards bool `json:"lacksSafeguards,omitempty"`
 }
 
 // Setting is one setting of the server, without its secrets.

@@ -13,7 +13,7 @@ type Activity struct {
 	Seconds int `json:"seconds"`
 	// Intervals are in chronological order.
 	Intervals []Interval `json:"intervals"`
-	// Missing lists the nodes whose counts are left out, because they did not respond or run an earlier release.
+	// Missing lists the nodes whose counts are left out, because they did not respond.
 	Missing []string `json:"missing,omitempty"`
 }
 

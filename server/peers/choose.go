@@ -96,7 +96,7 @@ func (r *Registry) send(s *request, closed []*Channel) {
 			s.done(nil, requestError(c, err))
 			return
 		}
-		if s.reach == txn.GoFirst && !c.usesGoSDK(s.clientID) {
+		if s.reach == txn.GoFirst && !c.Capabilities().GoSDK() {
 			// Java may be unable to restore rows that a Go service wrote, so its
 			// failure must not be final.
 			response = retryInGoService(c, response)
@@ -151,7 +151,7 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	fits := func(c *Channel) bool {
-		return c.allowedByReach(reach, resourceID, clientID) && !slices.Contains(excluded, c) && !c.isApartFrom(clientID, resourceID)
+		return c.allowedByReach(reach, resourceID) && !slices.Contains(excluded, c) && !c.isApartFrom(clientID, resourceID)
 	}
 	// A matching client ID is not enough, because a new process may have reused the port of a process that has exited.
 	for _, c := range r.clients[clientID] {

@@ -18,16 +18,15 @@ type Client struct {
 	// Resources lists the IDs of the resources that the channel serves, sorted.
 	Resources []string
 	Since     time.Time
-	// Preset is the number of the set of safety checks that the client has reported
-	// in ext.Hello.Preset. It is empty for the clients of other nodes.
-	Preset string
+	// LacksSafeguards is the result of ext.Hello.LacksSafeguards. It is false for the clients of other nodes.
+	LacksSafeguards bool
 }
 
-// SetPreset records the preset that the client has reported.
-func (c *Channel) SetPreset(preset string) {
+// SetLacksSafeguards records the result of ext.Hello.LacksSafeguards for the client's registration.
+func (c *Channel) SetLacksSafeguards(lacks bool) {
 	c.registry.mu.Lock()
 	defer c.registry.mu.Unlock()
-	c.preset = preset
+	c.lacksSafeguards = lacks
 }
 
 // Clients lists the registered channels in the order in which they were opened. Of the clients of other nodes, only the
@@ -39,7 +38,8 @@ func (r *Registry) Clients() []Client {
 	all := make([]Client, 0, len(channels))
 	for _, c := range channels {
 		all = append(all, Client{
-			Identity: *c.identity.Load(), Node: c.node, Resources: slices.Sorted(maps.Keys(c.resources)), Since: c.since, Preset: c.preset,
+			Identity: *c.identity.Load(), Node: c.node, Resources: slices.Sorted(maps.Keys(c.resources)), Since: c.since,
+			LacksSafeguards: c.lacksSafeguards,
 		})
 	}
 	return all

@@ -254,7 +254,7 @@ func (r *Registry) replicasOf(c *Channel, req *request, excluded []*Channel) []*
 			if local && c.locations[req.resourceID].isNamesake(other.locations[req.resourceID]) {
 				continue // The two machines share the address of a load balancer.
 			}
-			if other.serves(req.resourceID) && other.allowedByReach(req.reach, req.resourceID, req.clientID) {
+			if other.serves(req.resourceID) && other.allowedByReach(req.reach, req.resourceID) {
 				found = append(found, other)
 			}
 		}

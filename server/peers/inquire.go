@@ -79,11 +79,10 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 // inquiries logs an error for each, so it is not asked again after the first.
 func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	who := c.Identity()
-	// This report has an Error but is not Failed: the client is not broken, and only
-	// lacks the feature.
-	unsupported := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
-	if !c.Capabilities().Has(ext.CanInquire) || c.noInquiries.Load() {
-		reports <- unsupported
+	if !c.Capabilities().Has(ext.CanInquire) {
+		// This report has an Error but is not Failed: the client is not broken, and only
+		// lacks the feature.
+		reports <- ext.Report{Error: who.ClientID + " is a client of Seata"}
 		return
 	}
 	// The message needs a unique branch ID, because clients merge requests for the
@@ -96,8 +95,7 @@ func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 		if err != nil {
 			report = ext.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err), Failed: true}
 		} else if !ok {
-			c.noInquiries.Store(true)
-			report = unsupported
+			report = ext.Report{Error: who.ClientID + " has answered the inquiry without a report", Failed: true}
 		}
 		reports <- report
 	})

@@ -39,9 +39,7 @@ func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 	require.Zero(t, asked)
 	java.Close()
 	connect("10.0.0.4:1", true, nil)
-	for range 2 {
-		require.Contains(t, inquire().Error, "earlier release")
-	}
+	require.Contains(t, inquire().Error, "without a report")
 	require.Equal(t, 1, asked)
 }
 

@@ -22,26 +22,14 @@ import (
 // waitForGoAdvice is the advice in errors about a rollback that needs a service with the Go SDK.
 const waitForGoAdvice = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
 
-// usesGoSDK reports whether the channel's client uses Qiao's Go SDK. An older node does not pass on the capabilities of
-// its clients. In that case the client is assumed to use the SDK if it belongs to the same application as goClientID, a
-// known Go service.
-func (c *Channel) usesGoSDK(goClientID string) bool {
-	can := c.Capabilities()
-	if can.GoSDK() {
-		return true
-	}
-	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed) // The client is at another node, and no list has arrived.
-	return capabilitiesUnknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
-}
-
-// allowedByReach reports whether reach allows this channel's kind of client to handle a branch of clientID. The caller must
-// hold Registry.mu.
-func (c *Channel) allowedByReach(reach txn.Reach, resource, clientID string) bool {
+// allowedByReach reports whether reach allows this channel's kind of client to handle a branch of resource. The
+// caller must hold Registry.mu.
+func (c *Channel) allowedByReach(reach txn.Reach, resource string) bool {
 	if reach != txn.GoFirst && reach != txn.GoOnly {
 		return true
 	}
 	seataGo := c.unnamed // An unnamed channel belongs to seata-go, which has a different undo record format.
-	return c.serves(resource) && !seataGo && (reach == txn.GoFirst || c.usesGoSDK(clientID))
+	return c.serves(resource) && !seataGo && (reach == txn.GoFirst || c.Capabilities().GoSDK())
 }
 
 // retryInGoService converts a Java service's failure to roll back a Go service's branch into a retryable failure. Java also
@@ -82,17 +70,15 @@ func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 	return kind
 }
 
-// clientKind returns the channel's kind of client library. It is empty for seata-go, and for a client of an older node.
-// The caller must hold Registry.mu.
+// clientKind returns the channel's kind of client library. It is empty for seata-go. The caller must hold Registry.mu.
 func (c *Channel) clientKind() ext.ClientKind {
 	can := c.Capabilities()
-	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed)
 	switch {
 	case can.Has(ext.SeataUndo): // Java with Qiao's Spring Boot starter
 		return ext.ClientStarter
 	case can.GoSDK() || c.Identity().Qiao:
 		return ext.ClientGo
-	case c.unnamed || capabilitiesUnknown:
+	case c.unnamed:
 		return ""
 	}
 	return ext.ClientSeata

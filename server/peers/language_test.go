@@ -43,10 +43,8 @@ func TestWhoUndoesABranchOfGo(t *testing.T) {
 		{"Java under the writer's id", "", "stock", 0, false},
 		{"Java at another node", "b", "stock", ext.Listed, false},
 		{"Java with extensions", "", "stock", ext.Extended | ext.Listed | ext.SeataUndo, false},
-		{"an older SDK", "", "other", ext.Extended, true},
+		{"Go under another id", "", "other", ext.Client, true},
 		{"Go at another node", "b", "other", ext.Client, true},
-		{"the application at an older node", "b", "stock", ext.CanInquire, true},
-		{"another one at an older node", "b", "other", ext.CanInquire, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newWorld()
@@ -68,9 +66,9 @@ func TestWhoUndoesABranchOfGo(t *testing.T) {
 	}
 }
 
-func TestJavaDoesNotReplaceAFailingServiceOfAnOlderSDK(t *testing.T) {
+func TestJavaDoesNotReplaceAFailingGoService(t *testing.T) {
 	w := newWorld()
-	w.undoer(t, "", "stock", ext.Extended, protocol.BranchPhaseTwoRollbackFailedRetryable)
+	w.undoer(t, "", "stock", ext.Client, protocol.BranchPhaseTwoRollbackFailedRetryable)
 	w.undoer(t, "", "stock", 0, protocol.BranchPhaseTwoRollbacked)
 	for range skipAfterFailures + 1 {
 		result, err := w.undo(txn.GoOnly)

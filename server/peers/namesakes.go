@@ -36,8 +36,8 @@ func (l Location) identity() string {
 	return l.Database
 }
 
-// differs reports whether two locations appear to be different databases. Earlier releases of the SDK report no
-// catalog, so a PostgreSQL identity from such a release cannot be compared with an identity from a newer release.
+// differs reports whether two locations appear to be different databases. A PostgreSQL standby has no catalog, and the
+// query for it may fail. An identity without a catalog cannot be compared with an identity that has one.
 func (l Location) differs(other Location) bool {
 	bothKnown := l.identity() != "" && other.identity() != ""
 	sameFormat := (l.Server.Catalog == "") == (other.Server.Catalog == "")

@@ -142,17 +142,13 @@ type Channel struct {
 	failing atomic.Bool
 	// capabilities is an ext.Capabilities.
 	capabilities atomic.Uint32
-	// noInquiries is set once the client has failed to understand an inquiry, the
-	// coordinator's question about its work for a transaction. That can happen if it
-	// has sent no list of capabilities.
-	noInquiries atomic.Bool
 
 	// The remaining fields are guarded by registry.mu.
 	host      *host // nil unless the channel is registered as a resource manager
 	hostKey   hostKey
 	resources map[string]struct{}
-	// preset is the number of the client's set of safety checks, from ext.Hello.Preset.
-	preset string
+	// lacksSafeguards is the result of ext.Hello.LacksSafeguards.
+	lacksSafeguards bool
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
 	// apart records the clients whose database on localhost is known not to be this client's. The value is the identity

@@ -133,10 +133,8 @@ func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 
 // askForLocation asks the client to read the identity of a resource's database again, and to register the result.
 func (c *Channel) askForLocation(resource string) {
-	if c.Capabilities().Has(ext.Listed) { // An older client might log an error.
-		// Nobody reads the report. The result arrives as a new registration.
-		c.inquire(ext.Inquiry{Resource: resource, Type: protocol.TypeAT}, make(chan ext.Report, 1))
-	}
+	// Nobody reads the report. The result arrives as a new registration.
+	c.inquire(ext.Inquiry{Resource: resource, Type: protocol.TypeAT}, make(chan ext.Report, 1))
 }
 
 // recordSightings records the database servers that a registration reports. It returns a failover hazard if a new process sees a

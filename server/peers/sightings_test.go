@@ -18,7 +18,7 @@ func TestANewProcessOnAnotherServerIsReported(t *testing.T) {
 	}{
 		{"the first", "stock", "10.0.0.1:1", shared, "a@0", 0},
 		{"a restart", "stock", "10.0.0.2:1", shared, "a@0", 0},
-		{"an earlier release", "stock", "10.0.0.2:2", shared, "", 0},
+		{"no identity", "stock", "10.0.0.2:2", shared, "", 0},
 		{"nonsense", "stock", "10.0.0.2:3", shared, "b@-5,c@0", 0},
 		{"a namesake", "billing", "10.0.0.3:1", shared, "c@0", 0},
 		{"a promotion", "stock", "10.0.0.4:1", shared, "b@0", 1},
@@ -95,7 +95,7 @@ func TestNamesakesAreDatabasesThatExistAtTheSameTime(t *testing.T) {
 		{"two clusters", "@%d@@@x", "@%d@@@y", true},
 		{"two schemas", "a@%d@@@@x", "a@%d@@@@x", false},
 		{"two nodes of a cluster", "@%d@@@x", "@%d@@@x", false},
-		{"an earlier release on PostgreSQL", "a@%d", "a@%d@@@@x", false},
+		{"PostgreSQL without a catalog", "a@%d", "a@%d@@@@x", false},
 		{"a distributed database", "@%d", "@%d", false},
 	} {
 		w := newWorld()

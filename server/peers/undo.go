@@ -2,7 +2,6 @@ package peers
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -41,9 +40,8 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 			continue
 		}
 		cleaners[resource] = c
-		// Only a recent Go SDK reports its preset, its set of safety checks. Other
-		// clients delete the records silently.
-		if _, isDatabase := databaseOf(resource); isDatabase && c.preset == "" {
+		// Only the Go SDK reports the records. Other clients delete them silently.
+		if _, isDatabase := databaseOf(resource); isDatabase && !c.Capabilities().GoSDK() {
 			silentDatabases++
 		}
 	}
@@ -84,12 +82,11 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 
 // undoCleanerRank ranks a client by how carefully it deletes a resource's old undo records. A higher rank is better.
 //
-// Java clients delete the records silently. A Go SDK that is recent enough to report
-// its preset also reports the records, and under preset 2 it keeps them longer. So
-// the rank is the sum of these points:
+// Java clients delete the records silently. The Go SDK reports them, and keeps them longer unless it lacks
+// safeguards. So the rank is the sum of these points:
 //   - 1 for a client of this node;
 //   - 2 for a client that has reported its database's identity, which shows that it uses AT mode;
-//   - for such a client that reports a preset, 1 plus the preset's number.
+//   - for such a client of this node that uses the Go SDK, 1 if it lacks safeguards, and otherwise 2.
 func (c *Channel) undoCleanerRank(resource string) (rank int) {
 	if c.conn != nil {
 		rank++
@@ -98,11 +95,13 @@ func (c *Channel) undoCleanerRank(resource string) (rank int) {
 		return rank
 	}
 	rank += 2
-	if c.preset != "" {
-		number, _ := strconv.Atoi(c.preset) // 0 for ext.NoPreset
-		rank += 1 + max(number, 0)
+	switch {
+	case c.conn == nil || !c.Capabilities().GoSDK():
+		return rank
+	case c.lacksSafeguards:
+		return rank + 1
 	}
-	return rank
+	return rank + 2
 }
 
 // knowsUndoLogDelete reports whether the client understands the message UndoLogDelete. A client without a version is

@@ -73,13 +73,14 @@ func TestTheMostCarefulClientDeletesUndoLogs(t *testing.T) {
 		}
 		return positions
 	}
-	connect := func(preset, database string) {
+	connect := func(hello ext.Hello) {
 		c := w.rm(t, "app", fmt.Sprint("10.0.0.1:", len(clients)+1), "db")
-		c.SetPreset(preset)
-		c.Observe("db", ext.Hello{Databases: database})
+		c.SetCapabilities(hello.Capabilities)
+		c.SetLacksSafeguards(hello.LacksSafeguards())
+		c.Observe("db", hello)
 		clients = append(clients, c)
 	}
-	connect("", "") // Java
+	connect(ext.Hello{}) // Java
 	require.Equal(t, []int{0}, told())
 
 	remote := w.OpenRemote("other", new(fakeConn), netip.MustParseAddrPort("10.0.0.2:1"))
@@ -88,8 +89,12 @@ func TestTheMostCarefulClientDeletesUndoLogs(t *testing.T) {
 	remote.ObserveRemote("db", ext.Hello{Databases: "a"})
 	require.Empty(t, told(), "the other node tells its Go service")
 
-	for i, preset := range []string{"", ext.NoPreset, "2"} {
-		connect(preset, "a")
-		require.Equal(t, []int{i + 1}, told(), "preset %q", preset)
+	for i, hello := range []ext.Hello{
+		{Capabilities: ext.Listed | ext.SeataUndo, Databases: "a"},
+		{Capabilities: ext.Client, Databases: "a", Preset: "none"},
+		{Capabilities: ext.Client, Databases: "a", Preset: ext.AllSafeguards},
+	} {
+		connect(hello)
+		require.Equal(t, []int{i + 1}, told(), "%+v", hello)
 	}
 }

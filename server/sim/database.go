@@ -98,7 +98,7 @@ func (w *world) callsInParallel(xid string) bool {
 	return slices.ContainsFunc(w.transactions, func(t *transaction) bool { return t.xid == xid && t.parallel })
 }
 
-// runWithoutReserving implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one
+// runWithoutReserving implements work for clients that do not reserve rows, such as Seata's. Each attempt is one
 // local transaction, which ends with the branch registration and the local commit. A lock conflict leads to another
 // attempt.
 func (d *database) runWithoutReserving(in scope, row int, delta int64, tries int, done func(bool)) {

@@ -86,7 +86,7 @@ type plan struct {
 	Counters bool
 	// Rising makes clients that reserve rows take shared locks for credits too.
 	// Credits share a row only with other credits, in a separate lock group. The
-	// other clients represent older SDKs.
+	// other clients represent Seata's.
 	Rising bool
 	// Reserves makes Qiao's clients queue for rows before they lock them, as the SDK does by default.
 	Reserves bool
@@ -98,7 +98,7 @@ type plan struct {
 	// that list.
 	Receipts bool
 	// ReadMemory, if not 0, makes Qiao's clients read rows and then overwrite them,
-	// with the checks against lost updates of the SDK's preset 2. It is the size of
+	// with the SDK's checks against lost updates. It is the size of
 	// the coordinator's memory of reads.
 	ReadMemory int
 	// KeepAlives makes Qiao's clients send keep-alives, so that a transaction is rolled back when its client falls

@@ -12,8 +12,8 @@ import (
 
 // This file simulates the client's side of the protection against lost updates, and
 // checks invariant I16: a query returns only committed values, and a transaction
-// overwrites only the value that it has read. The SDK has this protection in preset
-// 2, a set of its safety checks.
+// overwrites only the value that it has read. In the SDK, this is the safeguard
+// CommittedReads.
 //
 // The query takes no lock. Afterwards the client sends CheckRead, to learn whether
 // the value was committed and to have the coordinator remember it. Before its local
@@ -21,7 +21,7 @@ import (
 // remembered one. Both requests travel as lock queries. w.reach counts a situation,
 // so that tests can verify that it occurs.
 
-// loadAndSave simulates an application under preset 2 that does a read-modify-write of one row. It runs a plain query,
+// loadAndSave simulates an application that does a read-modify-write of one row. It runs a plain query,
 // pauses, and then writes a value that it has computed from the query's result.
 type loadAndSave struct {
 	d     *database

@@ -138,7 +138,7 @@ func (s *statement) sharedPrefixLen(key string) int {
 	return len(lockKey(s.row))
 }
 
-// groups returns the lock groups for a lock key. It sometimes drops them, as an older node would.
+// groups returns the lock groups for a lock key. It sometimes drops them, as a node does whose store has none.
 func (s *statement) groups(key string) (groups protocol.LockGroups) {
 	if key == s.otherKey || !s.sharedCredit {
 		return ""

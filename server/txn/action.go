@@ -75,7 +75,7 @@ var (
 		change := storage.BranchChange{ID: e.BranchID, Status: e.Status}
 		if st.unpreparedBranch() != nil {
 			// An XA branch's failed PREPARE is stored as an ordinary failure, a
-			// status that older nodes know too.
+			// status that all of Seata's coordinators know.
 			change.Status = protocol.BranchPhaseOneFailed
 		}
 		if e.ApplicationData != "" {
@@ -264,7 +264,6 @@ var (
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"branch of %s refused: %v", st.state.XID, st.event.(*Register).check())
 	}}
-	// Older SDKs recognize this refusal by the words "as many as max-branches allows".
 	refuseMaxBranches = action{isEffect: true, name: "refuse: too many branches", run: func(st *step) {
 		refusal := st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"global transaction %s has %d branches, as many as max-branches allows: divide its work among several transactions, or raise that setting of the coordinator",

@@ -31,9 +31,8 @@ var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
 		return st.now >= st.state.Global.Deadline()
 	}}
-	// dueEarly can hold on a shared store. When an earlier release adopts a transaction that a Java coordinator has
-	// written, it caps a long timeout at the largest value that it supports. The transaction is then due before its
-	// real deadline.
+	// dueEarly can hold on a shared store. An earlier release may have stored the transaction with its long timeout
+	// capped at the largest value that it supported. The transaction is then due before its real deadline.
 	dueEarly = &condition{"the transaction is due before its time-out", (*step).dueTimeHasCome}
 	idle     = &condition{"no branch needs a request", func(st *step) bool {
 		return needsNoRequests(st.state, nothingToDo)

@@ -19,7 +19,7 @@ func FailingSince(s *storage.State) int64 {
 	if since, err := strconv.ParseInt(g.Labels.Get(storage.LabelFailing), 10, 64); err == nil {
 		return since
 	}
-	if g.Attempts > 0 { // An earlier release recorded the failures, but not the time of the first.
+	if g.Attempts > 0 { // An earlier release has stored the failures, but not the time of the first.
 		return g.BeganAt
 	}
 	return 0

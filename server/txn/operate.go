@@ -330,7 +330,7 @@ const (
 
 // IsStopped reports whether an operator has stopped the retries of a decided transaction.
 //
-// A stopped transaction is stored with a …Failed status, so that other programs and earlier releases leave it alone. To
+// A stopped transaction is stored with a …Failed status, so that Seata's coordinator leaves it alone. To
 // distinguish it from a real failure, Attempts is stored as its bitwise complement, which is negative: 3 becomes -4.
 // Seata's own two Stop statuses also count as stopped.
 func IsStopped(s *storage.State) bool {

@@ -17,8 +17,8 @@ const (
 	// the rollback. That is safe, because the undo record is written so that Java fails unless it would restore the
 	// rows exactly.
 	GoFirst
-	// GoOnly allows only processes that use Qiao's SDK. It is used for the undo records of older SDKs, which Java might
-	// apply incorrectly and still report success.
+	// GoOnly allows only processes that use Qiao's SDK. It is used for the undo records that older SDKs have stored,
+	// which Java might apply incorrectly and still report success.
 	GoOnly
 )
 

@@ -14,7 +14,7 @@ import (
 // the application requests a commit although the branch's work is lost. Only the coordinator learns of the failure.
 //
 // Seata 2.7 reports the status PhaseOnePrepareFailed. That report decides the rollback immediately, and the status is
-// never stored. So an older node or a Java coordinator on the same store can neither commit the transaction nor read a
+// never stored. So a Java coordinator on the same store can neither commit the transaction nor read a
 // status that it does not know.
 //
 // Earlier clients report PhaseOneFailed, which they also use for a deliberate local
@@ -78,7 +78,7 @@ func (st *step) unpreparedBranch() *storage.Branch {
 	strict := st.RollbackOnXAFailure || commit.RollbackOnXAFailure
 	for i := range st.state.Branches {
 		b := &st.state.Branches[i]
-		// Other programs and older nodes do store PhaseOnePrepareFailed.
+		// Seata's coordinator stores PhaseOnePrepareFailed, and so did earlier releases.
 		if b.Status == protocol.BranchPhaseOnePrepareFailed || (strict && mayBeUnprepared(b)) {
 			return b
 		}

@@ -141,7 +141,7 @@ func (n *Snapshot) Release() {
 // tombstone cohorts. Version 2 adds a list of notes and idempotency keys. Numbers are varints, and each list ends with
 // a zero. Equal stores produce identical snapshots.
 //
-// Version 2 is written only when its extra list is needed, because older releases cannot read it.
+// Version 2 is written only when its extra list is needed.
 const (
 	snapshotVersion          = 1
 	snapshotVersionWithNotes = 2

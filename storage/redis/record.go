@@ -43,11 +43,11 @@ type record struct {
 	listedBranches int
 }
 
-// disguisedPrefix begins the mark of a transaction that is shared.Disguised. Earlier releases take such a transaction
-// for damaged, and so leave it and its locks alone.
+// disguisedPrefix begins the mark of a transaction that is shared.Disguised. A node that is too old to track reads
+// cannot be kept away from Redis. It takes such a transaction for damaged, and so leaves it and its locks alone.
 const disguisedPrefix = "tracked:"
 
-// sharingPrefix has the same effect on a transaction that holds rows behind guards. An earlier release would neither list
+// sharingPrefix has the same effect on a transaction that holds rows behind guards. Such a node would neither list
 // nor release those rows.
 const sharingPrefix = "sharing:"
 

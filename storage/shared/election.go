@@ -44,7 +44,7 @@ func NewToken(elects bool) string {
 	return rand.Text()
 }
 
-// Disguised reports whether g must be hidden from older coordinators: see storage.Global.Tracked.
+// Disguised reports whether g must be hidden from Seata's coordinator: see storage.Global.Tracked.
 func Disguised(g *storage.Global) bool { return g.Tracked && g.Status == protocol.StatusBegin }
 
 // DisguisedStatus is the stored status of a disguised transaction. Seata's Java coordinator adds no branch to a

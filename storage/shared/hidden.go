@@ -13,11 +13,11 @@ import (
 // Seata's tables and keys have one holder for each row, and a coordinator that finishes that holder frees the row. So a
 // shared row is locked by a guard, which is no transaction, and its real holders are listed beside it (see Sharers).
 //
-// An older coordinator must not release a shared row when it finishes the branch. So the stored lock key hides that row:
+// Seata's coordinator must not release a shared row when it finishes the branch. So the stored lock key hides that row:
 //
 //	stock:1;orders:7   becomes   qiao-shared 7  6 1:;stock:;orders:7
 //
-// The header has Branch.Shared, Branch.Groups, and the offset and primary key of each hidden row. To every release it
+// The header has Branch.Shared, Branch.Groups, and the offset and primary key of each hidden row. To Seata, it
 // is the name of a table without rows.
 
 const (

@@ -23,7 +23,8 @@ const (
 	// the row's holders.
 	guardPrefix = "shared:"
 	sharersKind = "sharers"
-	// guardAge is how far a guard's gmt_create lies ahead. Earlier releases delete old locks that have no transaction.
+	// guardAge is how far a guard's gmt_create lies ahead. A node that is too old to know guards cannot be kept away
+	// from the tables, and would delete an old lock that has no transaction.
 	guardAge = 5 * 365 * 24 * time.Hour
 	// sharersOfLock selects the note n for the lock l.
 	sharersOfLock = "n.kind='" + sharersKind + "' AND n.note_key=l.xid"
@@ -216,7 +217,7 @@ func (c *change) diffSharers(rows map[storage.RowKey]*sharedRow) {
 	}
 }
 
-// dropFinishedSharers removes the holders whose transactions an older coordinator has finished.
+// dropFinishedSharers removes the holders whose transactions Seata's coordinator has finished.
 func (s *Store) dropFinishedSharers(ctx context.Context) error {
 	notes, err := s.Notes(ctx, sharersKind)
 	if err != nil {

@@ -186,8 +186,8 @@ func (w *changeWriter) updateStatuses(updated []*record) (others []*record) {
 	return others
 }
 
-// decidedOfDisguised is the column qiao_global.decided of a transaction that is shared.Disguised. Earlier releases take
-// such a transaction for damaged, and so leave it and its locks alone.
+// decidedOfDisguised is the column qiao_global.decided of a transaction that is shared.Disguised. A node that is too
+// old to track reads cannot be kept away from the tables. It takes such a transaction for damaged, and leaves it alone.
 const decidedOfDisguised = -1
 
 // writeCompanions upserts the transactions' rows in qiao_global, which hold the data

@@ -348,7 +348,7 @@ func TestAConflictSaysThatAReadHoldsTheRow(t *testing.T) {
 		defer end()
 		for _, statement := range []string{"SELECT n FROM account WHERE id = ", "UPDATE account SET n = 1 WHERE id = "} {
 			for _, way := range []func(string) sale{autocommit, inLocalTx} {
-				assert.Regexp(t, "a read holds this row.*AllowDirty.*preset 2", way(statement+"1")(ctx, b.db))
+				assert.Regexp(t, "a read holds this row.*AllowDirty.*LockReads", way(statement+"1")(ctx, b.db))
 				assert.NotContains(t, way(statement+"2")(ctx, b.db).Error(), "a read holds")
 			}
 		}

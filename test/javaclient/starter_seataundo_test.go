@@ -31,7 +31,11 @@ func dialExtended(t *testing.T, address string, can ext.Capabilities) *extendedC
 	t.Cleanup(func() { c.conn.Close(nil); c.conn.Wait() })
 	who := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: "stock", Group: "default"}
 	c.ask(&protocol.RegisterTM{Identity: who}, ext.Hello{Capabilities: can}.Head())
-	welcome := ext.ParseWelcome(c.ask(&protocol.RegisterRM{Identity: who, ResourceIDs: "db"}, ext.Hello{Capabilities: can}.Head()).Head)
+	hello := ext.Hello{Capabilities: can}
+	if can.GoSDK() {
+		hello.Preset = ext.AllSafeguards
+	}
+	welcome := ext.ParseWelcome(c.ask(&protocol.RegisterRM{Identity: who, ResourceIDs: "db"}, hello.Head()).Head)
 	assert.Equal(t, can.Has(ext.SeataUndo), welcome.Capabilities.Has(ext.SeataUndo|ext.CanReserve))
 	return c
 }
@@ -112,7 +116,7 @@ func testNotGo(t *testing.T, address string, can ext.Capabilities) {
 	require.Equal(t, ext.HazardOrphan, verdict.Kind, "its marks are compared")
 	assert.Equal(t, branch, <-java.undone)
 
-	gone := dialExtended(t, address, ext.Extended)
+	gone := dialExtended(t, address, ext.Extended|ext.Listed)
 	x = gone.begin()
 	gone.register(x, protocol.TypeAT, "k4")
 	gone.conn.Close(nil)

@@ -131,7 +131,7 @@ func connect(t *testing.T, node *testenv.Coordinator) peer {
 	p := peer{t, rpc.New(nc, rpc.Options{Handler: phaseTwo})}
 	t.Cleanup(func() { p.conn.Close(nil) })
 	identity := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: "shop", Group: "default"}
-	hello := ext.Hello{Capabilities: ext.Extended}.Head()
+	hello := ext.Hello{Capabilities: ext.Extended | ext.Listed, Preset: ext.AllSafeguards}.Head()
 	p.call(&protocol.RegisterTM{Identity: identity}, hello)
 	p.call(&protocol.RegisterRM{Identity: identity, ResourceIDs: served + "," + unserved}, hello)
 	return p

@@ -103,7 +103,7 @@ func TestBalancerAndCredentials(t *testing.T) {
 		require.False(t, dialSeata(t, balancer, "billing").registerSigned(otherMachine))
 		require.True(t, dialSeata(t, balancer, "billing").registerSigned("127.0.0.1"))
 		require.False(t, dialSeata(t, balancer, "billing").registerTM(nil))
-		require.False(t, dialSeata(t, balancer, "billing").registerRM(ext.Hello{Capabilities: ext.Extended}.Head()))
+		require.False(t, dialSeata(t, balancer, "billing").registerRM(ext.Hello{Capabilities: ext.Client, Preset: ext.AllSafeguards}.Head()))
 		require.True(t, dialSeata(t, balancer, "billing").registerRM(ext.Hello{Capabilities: ext.SeataUndo}.Head()), "the starter")
 		for _, m := range []protocol.Message{&protocol.GlobalBegin{}, &protocol.GlobalCommit{}, &protocol.GlobalRollback{}, &protocol.GlobalReport{}} {
 			rm := dialSeata(t, balancer, "billing")
@@ -207,7 +207,7 @@ func TestBalancerAndDatabasesOnLocalhost(t *testing.T) {
 	other := dialSeata(t, balancer, "billing")
 	report := func(c seataConn, ageMillis string) {
 		name := c.who.ApplicationID
-		require.True(t, c.registerRM(ext.Hello{Capabilities: ext.Extended, Databases: name, Servers: name + "@" + ageMillis}.Head()))
+		require.True(t, c.registerRM(ext.Hello{Capabilities: ext.Extended | ext.Listed, Preset: ext.AllSafeguards, Databases: name, Servers: name + "@" + ageMillis}.Head()))
 	}
 	report(owner, "600000")
 	report(other, "300000")

@@ -73,15 +73,18 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 	identity := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: o.Application, Group: transactionGroup}
 	// At a fixed rate, announce Qiao's extensions, so that an overloaded server refuses begins as promptly as it does
 	// for the Go SDK. The begins of Seata's clients queue for seconds instead.
-	capabilities := ext.Extended.If(o.Rate > 0)
-	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, ext.Hello{Capabilities: capabilities, Token: o.Token}.Head())
+	var hello ext.Hello
+	if o.Rate > 0 {
+		hello = ext.Hello{Capabilities: ext.Extended | ext.Listed, Preset: ext.AllSafeguards}
+	}
+	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, ext.Hello{Capabilities: hello.Capabilities, Token: o.Token}.Head())
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
 	}
 	if result, ok := tm.Message.(*protocol.RegisterTMResult); !ok || !result.Identified {
 		return fmt.Errorf("register at %s: %w", target, refusalReason(ctx, conn, identity, o.Token, tm))
 	}
-	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, ext.Hello{Capabilities: capabilities}.Head())
+	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, hello.Head())
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
 	}

@@ -19,26 +19,19 @@ const maxKnownRows = 100
 // The rows need not exist, and the table may store a key in a different spelling, such as another letter case. So the
 // result may be used to queue for locks, but never to decide whether a change is safe.
 func (p Plan) KnownRows() image.Image {
-	rows, _ := p.knownRows(false /* asSpelled */)
+	rows, _ := p.knownRows()
 	return rows
 }
 
 // KnowsExactKeys reports whether KnownRows returns keys, and all of them are certainly spelled as the table stores
 // them. Only then do global locks on these keys cover the statement's rows.
 func (p Plan) KnowsExactKeys() bool {
-	_, exact := p.knownRows(false /* asSpelled */)
+	_, exact := p.knownRows()
 	return exact
 }
 
-// RowsAsSpelled returns the same rows as KnownRows, but with each key spelled as in the statement. It exists for
-// compatibility with release 0.5.0, which locks a missing row under that spelling.
-func (p Plan) RowsAsSpelled() image.Image {
-	rows, _ := p.knownRows(true /* asSpelled */)
-	return rows
-}
-
-// knownRows implements KnownRows, KnowsExactKeys and RowsAsSpelled.
-func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
+// knownRows implements KnownRows and KnowsExactKeys.
+func (p Plan) knownRows() (known image.Image, exact bool) {
 	if len(p.Targets) == 0 || p.Strategy == WritableCTE || p.Statement.Joined != nil {
 		return image.Image{}, false
 	}
@@ -68,9 +61,6 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 		for j, v := range key {
 			c, _ := t.Table.Column(t.Table.PrimaryKey[j])
 			value, certain, err := StoredKey(p.Dialect, c, p.Given(v))
-			if asSpelled {
-				value, err = Stored(p.Dialect, c, dialect.Plain(p.Given(v)))
-			}
 			if err != nil || value == nil {
 				return image.Image{}, false // The statement gives no usable value.
 			}

@@ -31,12 +31,12 @@ test("the overview lists earlier rollbacks by cause, and leads to them in the hi
 
 test("the chart tells reads from writes by word and by shape", async (t) => {
   const page = await open(t, "en-GB");
-  for (const [preset, expected] of Object.entries({ 1: ["Read", "Read", "Write"], 2: ["Read", "Write"] })) {
-    await show(page, `#/transactions/${encodeURIComponent(process.env[`PRESET${preset}`] ?? "")}`);
+  for (const [reads, expected] of Object.entries({ locked: ["Read", "Read", "Write"], checked: ["Read", "Write"] })) {
+    await show(page, `#/transactions/${encodeURIComponent(process.env[reads.toUpperCase()] ?? "")}`);
     const lanes = page.locator("li.lane");
     assert.deepEqual(await lanes.getByText(/^(Read|Write)$/).allInnerTexts(), expected);
     const [read, write] = await Promise.all([lanes.first(), lanes.last()].map((lane) => lane.locator("rect").first().boundingBox()));
     assert.ok(Number(read?.height) < Number(write?.height));
-    await measure(page, `failures-preset${preset}-en`);
+    await measure(page, `failures-${reads}-en`);
   }
 });

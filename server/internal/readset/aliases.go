@@ -23,16 +23,13 @@ func (c *column) observeOtherForm(value uint64) bool {
 }
 
 // resolveAliases replaces each remembered fingerprint that stands for an old value of w with the writer's fingerprint.
-// assumesDigests makes every digest count as the old value.
-func (r *row) resolveAliases(w ext.RowWrite, assumesDigests bool) {
+func (r *row) resolveAliases(w ext.RowWrite) {
 	for _, c := range w.Columns {
 		read := r.column(c.Name)
 		if read == nil {
 			continue
 		}
-		isAlias := func(value uint64) bool {
-			return (value != unseenValue && value == c.BeforeAlias) || (assumesDigests && ext.IsDigest(value))
-		}
+		isAlias := func(value uint64) bool { return value != unseenValue && value == c.BeforeAlias }
 		if isAlias(read.value) {
 			read.value = c.Before
 		}

@@ -23,7 +23,7 @@ func TestADigestStandsForItsValue(t *testing.T) {
 		{[]uint64{oldDigest, value}, true, true, stale},
 		{[]uint64{oldDigest, value}, true, false, nil},
 		{[]uint64{oldValue, digest}, true, true, stale},
-		{[]uint64{digest}, false, false, nil},
+		{[]uint64{digest}, false, false, stale},
 		{[]uint64{digest}, false, true, stale},
 	} {
 		m := New(0, 1<<20)
@@ -35,7 +35,6 @@ func TestADigestStandsForItsValue(t *testing.T) {
 		}
 		save := write(1, value, 15, true)
 		if c.aliases {
-			save.Aliases = true
 			save.Rows[0].Columns[0].BeforeAlias = digest
 		}
 		assert.Equal(t, c.want, m.CheckWrites(tx(1), save), "%+v", c)

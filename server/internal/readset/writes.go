@@ -54,7 +54,7 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.
 	if slices.Contains(undo.accepted, writes.RequestKey) {
 		return nil
 	}
-	check := writeCheck{Memory: m, caller: c, tx: t, undo: undo, hasAliases: writes.Aliases}
+	check := writeCheck{Memory: m, caller: c, tx: t, undo: undo}
 	// Continue after the first stale write, so that all stale rows are marked as refused.
 	for i, w := range writes.Rows {
 		if stale := check.checkRow(w); stale != nil && firstStale == nil {
@@ -111,8 +111,6 @@ type writeCheck struct {
 	tx      *transaction
 	undo    *branchUndo
 	refused []*row
-	// hasAliases is false for an older client. Its digests count as unchanged if no other transaction has written the row.
-	hasAliases bool
 }
 
 // checkRow checks one element of the request and applies it to the remembered
@@ -151,7 +149,7 @@ func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 		}
 	}
 	othersWrote := k.writers.othersWrote(k.caller, string(w.LockKey), r.readAfter)
-	r.resolveAliases(w, !k.hasAliases && !othersWrote)
+	r.resolveAliases(w)
 	stale := r.staleColumn(w, othersWrote)
 	r.apply(w)
 	// Count the row's first overwrite, to predict which readers should queue for the

@@ -68,8 +68,8 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 // reportSagaBacklog reports sagas that no replica runs, and sagas whose end has not been reported to the coordinator.
 func (d *doctor) reportSagaBacklog(b sagalog.Backlog) {
 	if b.Orphaned > 0 { // a deployment does not cause orphans, so they are reported without a grace period
-		d.problem("saga log", fmt.Sprintf("running sagas that have no owner: %d; releases up to 0.5.0 could leave such sagas behind", b.Orphaned),
-			"start a replica of this release that has their code: it adopts them in Recover. A state machine that was started by Java "+
+		d.problem("saga log", fmt.Sprintf("running sagas that have no owner: %d", b.Orphaned),
+			"start a replica that has their code: it adopts them in Recover. A state machine that was started by Java "+
 				"or with a coordinator is not adopted, and is only counted after 30 minutes: call Forward or Compensate for it. "+
 				"`qiao saga list --state running` lists the running sagas")
 	}
@@ -155,7 +155,7 @@ func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) erro
 	d.note("saga log", fmt.Sprintf("succeeded sagas with steps in doubt: %s, such as %s with the step %s",
 		countListed(sagas), newest.ID, clip.EllipsisRunes(newest.StepsInDoubt[0], 100)),
 		"these steps failed with an unknown outcome and were not undone; `qiao saga list --in-doubt` lists them. "+
-			"Check in their services whether they took effect. With preset 2, the engine undoes such steps")
+			"Check in their services whether they took effect")
 	return nil
 }
 

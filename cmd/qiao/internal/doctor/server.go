@@ -72,7 +72,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 		}
 		d.pass("transactions", found)
 	}
-	d.checkPresets(ctx)
+	d.checkSafeguards(ctx)
 }
 
 // checkNameOf returns the name of the check under which a server's warning or notice is reported.

@@ -125,11 +125,6 @@ func (w *decisionWait) ask(ctx context.Context) {
 		}
 		decided, w.obstacle = source.Optional.DecisionChecker.CheckDecided(ctx, w.owner(ctx), source.ResourceID, keys.String(), query)
 	}
-	if w.sharesLocks && decided.Cursor == 0 && w.holder() != nil {
-		// An older coordinator also reports shared locks as conflicts. Ignore the conflict, or the statement would wait
-		// for every debit.
-		w.obstacle = nil
-	}
 	w.cursor = cmp.Or(w.cursor, decided.Cursor)
 	w.cleanSince = time.Time{}
 	if decided.CleanFor > 0 {

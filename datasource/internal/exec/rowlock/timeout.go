@@ -33,7 +33,7 @@ func (e *conflictAfterTimeout) Error() string {
 	earlier, _ := errors.AsType[*rm.LockConflict](e.timeout.conflict)
 	switch {
 	case last == nil || earlier == nil || last.Message == "":
-		// An older coordinator names the row only in its response to a reservation.
+		// Seata's coordinator, which may serve beside Qiao's nodes, names no row in its response to a lock query.
 		return fmt.Sprintf("%s: %v", text, e.timeout.conflict)
 	case earlier.Holder != last.Holder && earlier.Holder != "":
 		return text + " held by " + earlier.Holder

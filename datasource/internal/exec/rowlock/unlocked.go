@@ -56,10 +56,6 @@ func (l *Locker) checkDecided(ctx context.Context, keys lockkey.Set, cursor *int
 	query := ext.CheckDecided{Cursor: *cursor, Shared: keys.SharedBytes(), Groups: keys.Groups()}
 	decided, err := l.source.Optional.DecisionChecker.CheckDecided(ctx, l.xid(), l.source.ResourceID, keys.String(), query)
 	*cursor = cmp.Or(*cursor, decided.Cursor)
-	if keys.HasShared() && decided.Cursor == 0 && errors.Is(err, rm.ErrLockConflict) {
-		// An older coordinator has also counted the shared locks. A reservation can tell them apart.
-		return l.reserve(ctx, keys, 0)
-	}
 	return err
 }
 

@@ -1,13 +1,10 @@
 package strategy
 
 import (
-	"context"
-	"errors"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // A query such as "SELECT id FROM files WHERE data IS NOT NULL" must protect a later overwrite of data, but should not
@@ -37,29 +34,4 @@ func (o *Observation) hiddenColumns(sel *Selection, keysOnly bool) (tables []Tab
 		}
 	}
 	return tables, names
-}
-
-func (o *Observation) hasDigests() bool {
-	for _, t := range o.Tables {
-		for _, row := range t.Rows {
-			for i := range row {
-				if _, isDigest := row[i].Value.(image.Digest); isDigest {
-					return true
-				}
-			}
-		}
-	}
-	return false
-}
-
-// coordinatorComparesDigests sends a read without rows, to learn whether the node that remembers the transaction's reads
-// is newer than 0.6.0. The answer is not cached, because a cluster's next leader may be older.
-func (s *Step) coordinatorComparesDigests(ctx context.Context) (bool, error) {
-	source := s.Session.Source
-	probe := ext.CheckRead{Query: "digests", From: []string{"digests"}, Optional: true}
-	_, checked, err := source.Optional.ReadTracker.CheckRead(ctx, s.State.Scope().XID, source.ResourceID, "", ext.CheckDecided{}, probe)
-	if errors.Is(err, errors.ErrUnsupported) {
-		return false, nil
-	}
-	return checked.WholeForMicros != 0, err
 }

@@ -238,9 +238,6 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 		if err := known.Add(table, sel.KnownRows()); err != nil {
 			return err
 		}
-		if err := known.Add(table, sel.RowsAsSpelled()); err != nil {
-			return err
-		}
 
 		shouldPeek := sel.NeedsPeek() && sel.Repeatable() && locksAll && s.queuesInPlace()
 		if !shouldPeek {

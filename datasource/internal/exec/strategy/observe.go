@@ -68,18 +68,7 @@ type TableRows struct {
 //
 // If the observation has no Tables, a long Result may have a Tail. The caller must then pass it on, or close it.
 func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany bool) (Observation, error) {
-	o, err := s.observe(ctx, selections, expectMany, s.tracksReads /* avoidsLarge */)
-	if err != nil || !o.hasDigests() {
-		return o, err
-	}
-	if compares, err := s.coordinatorComparesDigests(ctx); compares || err != nil {
-		return o, err
-	}
-	return s.observe(ctx, selections, expectMany, false /* avoidsLarge */)
-}
-
-func (s *Step) observe(ctx context.Context, selections []*Selection, expectMany, avoidsLarge bool) (Observation, error) {
-	o := Observation{avoidsLarge: avoidsLarge}
+	o := Observation{avoidsLarge: s.tracksReads}
 	var inline *Selection     // the SELECT whose rows the query returns
 	var separate []*Selection // the SELECTs whose rows are read after the query
 	for _, sel := range selections {

@@ -30,7 +30,7 @@ export const causes = {
     "回执汇总了 {all} 个调用，协调器的存储中只有其中 {have} 个的分支",
   "the {n} calls that the receipt sums up differ from the {working} that have work to commit; they are too many to name the branch":
     "回执汇总的 {n} 个调用与有工作要提交的 {working} 个调用不一致；调用太多，无法指出具体分支",
-  "an older node has committed the transaction without comparing its receipt": "某个旧版节点没有比对回执就提交了事务",
+  "the coordinator has committed the transaction without comparing its receipt": "协调器没有比对回执就提交了事务",
   "the transaction (business key {Key}) has committed, but {Resource} has lost its branch {id} since it acknowledged phase one":
     "事务（业务键 {Key}）已提交，但 {Resource} 在确认一阶段之后丢失了分支 {id}",
 
@@ -57,8 +57,6 @@ export const causes = {
   "tm.Go was called after the function or handler had returned": "函数或处理器返回之后才调用了 tm.Go",
   "a function of tm.Go failed: ": "tm.Go 的某个函数失败：",
   "it called runtime.Goexit": "它调用了 runtime.Goexit",
-  "if a deferred cancel or a time-out middleware has ended its context, set client.Config.Preset":
-    "如果是延迟执行的取消或超时中间件结束了它的 context，请设置 client.Config.Preset",
 
   // Calls and their replies.
   "a write was refused, because the caller had timed out and may have repeated the call": "一次写入被拒绝，因为调用方已经超时，可能已重复该调用",
@@ -144,7 +142,7 @@ export const causes = {
   "begins and branches over HTTP are refused: ": "通过 HTTP 开启事务和注册分支的请求被拒绝：",
   "node {node} does not serve transactions over HTTP": "节点 {node} 不提供 HTTP 事务",
   "node {node} has not yet confirmed that it serves transactions over HTTP": "节点 {node} 尚未确认它提供 HTTP 事务",
-  "upgrade and start every node, each with http.allow": "请升级并启动所有节点，且都设置 http.allow",
+  "start every node, each with http.allow": "请启动所有节点，且都设置 http.allow",
   "it refuses {Application} at {address}, whose transactions wait: ":
     "它拒绝了位于 {address} 的 {Application}，该应用的事务正在等待：",
   "give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself":
@@ -178,10 +176,10 @@ export const causes = {
   "restart it, or take the change back": "请重启它，或撤销更改",
   "no node is elected, so each query in a global transaction locks its rows, and repeatable reads are refused":
     "没有选出活动节点，所以全局事务中的每个查询都会锁住它读到的行，可重复读也会被拒绝",
-  "set store.elect on all nodes, once no older node and no Java coordinator uses the store (docs/stores.md)":
-    "等到没有旧版节点和 Java 协调器使用该存储后，请在所有节点上设置 store.elect（docs/zh/stores.md）",
-  "another coordinator uses the store without store.elect: set it there, upgrade that node, or stop Java's coordinator":
-    "另一个协调器在使用该存储，但没有设置 store.elect：请在该节点上设置、升级该节点，或者停止 Java 协调器",
+  "set store.elect on all nodes, once no Java coordinator uses the store (docs/stores.md)":
+    "等到没有 Java 协调器使用该存储后，请在所有节点上设置 store.elect（docs/zh/stores.md）",
+  "another coordinator uses the store without store.elect: set it there, or stop Java's coordinator":
+    "另一个协调器在使用该存储，但没有设置 store.elect：请在该节点上设置，或者停止 Java 协调器",
 
   // Why a node is not ready.
   "this node knows of no active node": "本节点不知道哪个是活动节点",

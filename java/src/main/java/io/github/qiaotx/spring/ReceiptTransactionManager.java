@@ -264,7 +264,7 @@ final class ReceiptTransactionManager implements TransactionManager {
     /** Reports any signs that a committed transaction may not have been atomic. */
     private void reportHazards(String xid, Map<String, String> verdict, Optional<HiddenError> hidden) {
         if (checked && !verdict.containsKey("qiao-compared")) {
-            Hazard.UNCHECKED_COMMIT.report(xid, "an older node has committed it, and given no verdict");
+            Hazard.UNCHECKED_COMMIT.report(xid, "the coordinator has committed it without a check");
         }
         String mismatch = verdict.get("qiao-mismatch");
         if (mismatch != null) {
@@ -292,8 +292,7 @@ final class ReceiptTransactionManager implements TransactionManager {
 
     private String cannotCheck() {
         return guarantee + " is set, but "
-                + Coordinator.problem()
-                        .orElse("the coordinator's leader does not compare receipts; upgrade every node");
+                + Coordinator.problem().orElse("the coordinator has not confirmed that it compares receipts");
     }
 
     @Override

@@ -17,10 +17,7 @@ import org.slf4j.LoggerFactory;
  * process has only one Seata client. {@link Exchange} sends protocol extensions to the nodes.
  */
 public final class Coordinator {
-    /**
-     * The capability that the starter requires. A node without it would mistake this client for Qiao's Go SDK, so no
-     * extensions are sent to that node.
-     */
+    /** The capability that the starter announces, and requires of a node before it sends extensions to it. */
     static final String REQUIRED = "seata-undo";
 
     private static final Logger LOG = LoggerFactory.getLogger(Coordinator.class);
@@ -43,7 +40,9 @@ public final class Coordinator {
         }
 
         boolean supports(String capability) {
-            return capabilities.contains(REQUIRED) && capabilities.contains(capability);
+            // Every supported release that records hazards knows the kinds of "write-warnings".
+            boolean tooOld = capabilities.contains("hazards") && !capabilities.contains("write-warnings");
+            return !tooOld && capabilities.contains(REQUIRED) && capabilities.contains(capability);
         }
     }
 

@@ -22,9 +22,9 @@ public enum Hazard {
     ORPHAN_BRANCH,
     LATE_WRITE,
     UNCHECKED_COMMIT,
-    HIDDEN_ERROR("hidden-errors"),
-    LOST_UPDATE("write-warnings"),
-    OUTSIDE_TRANSACTION("write-warnings"),
+    HIDDEN_ERROR,
+    LOST_UPDATE,
+    OUTSIDE_TRANSACTION,
     REFUSED_COMMIT;
 
     private static final Logger LOG = LoggerFactory.getLogger(Hazard.class);
@@ -54,17 +54,6 @@ public enum Hazard {
             this.xid = xid;
             this.cause = Texts.truncate(cause, MAX_CAUSE);
         }
-    }
-
-    /** The capability of the nodes that know this kind. An older node would raise an alert for it. */
-    private final String capability;
-
-    Hazard() {
-        this(Coordinator.REQUIRED);
-    }
-
-    Hazard(String capability) {
-        this.capability = capability;
     }
 
     /** Returns the hazard's name in logs and metrics, such as {@code lost-xid}. */
@@ -112,9 +101,6 @@ public enum Hazard {
         List<Report> reports;
         synchronized (UNSENT) {
             reports = UNSENT.remove(this);
-        }
-        if (!capability.equals(Coordinator.REQUIRED) && !Coordinator.supports(capability)) {
-            return;
         }
         try {
             for (Report report : reports) {

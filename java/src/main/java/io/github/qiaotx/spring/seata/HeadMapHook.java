@@ -72,8 +72,7 @@ public final class HeadMapHook implements RpcHook {
      * Installs the {@link HeadMapReader}, and announces the starter's capability in a connection's registration.
      *
      * <p>Seata installs its own processors and connects in one method, so this hook is the only opportunity between the
-     * two steps. The request omits the key {@code qiao}, because an older node would then send this client branches
-     * whose undo records are in the Go SDK's format.
+     * two steps. The request omits the key {@code qiao}, which stands for the Go SDK and its undo records.
      */
     private static void hello(AbstractNettyRemotingClient client, int answerType, RpcMessage request) {
         client.registerProcessor(answerType, new HeadMapReader(client), null);
