@@ -30,7 +30,8 @@ func newMigrateCommand() *cobra.Command {
 modules in and below DIR (default: the working directory). It rewrites the client's
 initialization, WithGlobalTx, sql.Open with seata-go's drivers, TCC proxies, the filters
 for gin and gRPC, log calls and imports. It keeps seatago.yml, which the new client
-reads. The client has all of the SDK's safeguards.
+reads. The client has all of the SDK's safeguards, so it refuses a write without a
+context. migrate lists such calls of database/sql.
 
 By default, migrate only prints a diff. Add --write to change the files. On standard
 error, it lists the changes that you must make by hand, with file and line, and the
@@ -193,6 +194,11 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, stderr io.Writer) error {
 	if slices.ContainsFunc(plan.Next, func(s migrate.Step) bool { return strings.Contains(s.Command, "="+checkoutPlaceholder) }) {
 		fmt.Fprintf(stderr, "\nWrite the directory of your clone of Qiao in place of %s. "+
 			"This build of qiao is no published version, so Go cannot download its SDK.\n", checkoutPlaceholder)
+	}
+	if plan.OpensDatabase {
+		fmt.Fprint(stderr, "\nQiao refuses a write whose context has neither a global transaction nor datasource.AllowLocal. "+
+			"migrate lists only direct calls of database/sql without a context. To find the others, such as those of an ORM, "+
+			"run the program with Strict: datasource.StrictLog in datasource.Config.\n")
 	}
 	for _, file := range plan.Clients {
 		fmt.Fprintf(stderr, "\nSeata's coordinator needs Without: client.CheckedCommits. If you run it and not Qiao's, "+

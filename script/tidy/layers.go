@@ -294,7 +294,7 @@ func Packages() []Package {
 		{"test/javatc", false, "tests that compare our coordinator with an unmodified Java one, or run both on the same tables", nil},
 		{"test/seatago", false, "tests in which a service of seata-go works with our coordinator, and beside our services; a module of its own", nil},
 		{"script/mutants", false, "puts defects into copies of our own source, each of which a suite must detect", nil},
-		{"cmd/qiao/internal/migrate", false, "rewrites programs that use seata-go, for qiao migrate", []string{"internal/bounded"}},
+		{"cmd/qiao/internal/migrate", false, "rewrites programs that use seata-go, for qiao migrate", []string{"internal/bounded", "datasource/schema", "datasource/sqlparse"}},
 		{"cmd/qiao/internal/starter", false, "generates a skeleton of a service, for qiao new", nil},
 		{"test/topologies/stores", false, "tests transfers while the coordinator's store fails over: Redis Sentinel, Redis Cluster, PostgreSQL", nil},
 		{"test/isolation", false, "tests what concurrent global transactions under AT see of each other", nil},

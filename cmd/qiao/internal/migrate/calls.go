@@ -37,6 +37,7 @@ func (r *rewriter) rewriteSQLOpen(n ast.Expr, stack []ast.Node) {
 	if !ok {
 		return
 	}
+	r.opensDatabase = true
 	dsn := call.Args[1]
 	r.replaceRange(n.Pos(), dsn.Pos(), "$datasource.Open("+r.contextExpr(n.Pos())+", $holder.RM(), $datasource.Config{Driver: \""+d.driver+"\", DSN: ")
 	r.insert(dsn.End(), d.more+"}")
@@ -116,6 +117,7 @@ func isRegistration(stack []ast.Node) bool {
 // registerDriver arranges for a driver to be registered under name. The generated client package registers MySQL drivers. For
 // PostgreSQL it is a manual task.
 func (r *rewriter) registerDriver(n ast.Expr, name string) {
+	r.opensDatabase = true
 	if drivers[name].driver == "mysql" {
 		r.drivers[name] = true
 		return

@@ -38,6 +38,8 @@ type Plan struct {
 	Next []Step
 	// Clients names the newly generated files that open a Qiao client.
 	Clients []string
+	// OpensDatabase is true if the tree opens a database with a driver of seata-go.
+	OpensDatabase bool
 	// Found is true if the tree uses seata-go at all.
 	Found bool
 }
@@ -75,6 +77,7 @@ func New(dir string, addSDK AddSDK) (*Plan, error) {
 	// names that the module must register.
 	driversByModule := map[*module]map[string]bool{}
 	var yamlNames []string
+	var contextlessWrites []Left
 	// A unit is a package whose files are type-checked together.
 	for _, unit := range t.units() {
 		for _, r := range rewriteUnit(loader, unit) {
@@ -83,6 +86,8 @@ func New(dir string, addSDK AddSDK) (*Plan, error) {
 				return nil, err
 			}
 			yamlNames = append(yamlNames, names...)
+			p.OpensDatabase = p.OpensDatabase || r.opensDatabase
+			contextlessWrites = append(contextlessWrites, r.contextlessWrites...)
 			if len(r.edits)+len(r.drivers) > 0 && isRewritable(r) {
 				if driversByModule[r.module] == nil {
 					driversByModule[r.module] = map[string]bool{}
@@ -116,6 +121,10 @@ func New(dir string, addSDK AddSDK) (*Plan, error) {
 			return nil, err
 		}
 		p.addCommands(m, usesDubbo, addSDK)
+	}
+
+	if p.Found && p.OpensDatabase {
+		p.Left = append(p.Left, contextlessWrites...)
 	}
 
 	slices.SortFunc(p.Files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })

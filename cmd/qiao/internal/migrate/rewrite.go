@@ -47,6 +47,10 @@ type rewriter struct {
 	manualTasks []Left
 	// drivers holds the names of seata-go drivers that stay in use. The migrated program must register them.
 	drivers map[string]bool
+	// opensDatabase is true if the file opens a database with a driver of seata-go.
+	opensDatabase bool
+	// contextlessWrites holds the tasks of checkContextlessWrite. They apply only if some file opens such a database.
+	contextlessWrites []Left
 	// setsContextFallback is true if the package sets ContextWithFallback on gin's
 	// router. Without that setting, a handler's *gin.Context does not carry the
 	// global transaction.
@@ -128,6 +132,7 @@ func (r *rewriter) visit(n ast.Node, stack []ast.Node) bool {
 		}
 	case *ast.CallExpr:
 		r.checkProxyArguments(n)
+		r.checkContextlessWrite(n)
 	}
 	return true
 }

@@ -222,8 +222,8 @@ type unit struct {
 }
 
 // units returns the packages that may need rewriting. These are the packages that import seata-go or contain a string
-// that starts with "seata-", such as a driver name. Packages that import them, directly or indirectly, are included
-// too, because they may handle values of seata-go's types.
+// that starts with "seata-", such as a driver name, and the packages that import database/sql. Packages that import
+// them, directly or indirectly, are included too, because they may handle values of these packages' types.
 func (t *tree) units() []*unit {
 	byKey := map[string]*unit{}
 	var all []*unit
@@ -242,7 +242,7 @@ func (t *tree) units() []*unit {
 	affectedPaths := map[string]bool{} // import paths of the affected units
 	isAffectedPath := func(importPath string) bool {
 		_, isSeata := seataPackage(importPath)
-		return isSeata || affectedPaths[importPath]
+		return isSeata || importPath == "database/sql" || affectedPaths[importPath]
 	}
 	isAffectedFile := func(s *source) bool {
 		return slices.ContainsFunc(s.imports(), isAffectedPath) || bytes.Contains(s.text, []byte(`"seata-`))
