@@ -20,7 +20,7 @@ func newSagaCommand() *cobra.Command {
 		Long: `saga has two groups of commands. list, stop and tables work on the saga log in a
 service's database, and need no coordinator: list shows the sagas, and stop ends the
 retries of a failed compensation. validate, graph and run work with state machines in
-Seata's JSON language, including those that Seata's designer saves. See docs/saga.md.`,
+Seata's JSON language, including those that Seata's designer saves. See docs/state-machines.md.`,
 		Example: `  qiao saga list --driver sqlite --dsn saga.db --state undo-failed
   qiao saga stop 019b7502c3a81f4e6d20b95c7a --driver sqlite --dsn saga.db
   qiao saga validate order.json
