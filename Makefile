@@ -1,7 +1,7 @@
 # Run make without arguments to list the targets. CONTRIBUTING.md explains when to use each target.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test ci integration contract node-version workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated stores newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test ci integration contract node-version workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos promise beside neighbours coexist sagas topologies tenants isolated stores newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
 
 # You can set these variables on the command line. For example:
 #   make fuzz FUZZTIME=5m
@@ -38,8 +38,6 @@ STACKS ?= .
 HOTROW ?=
 FAILOVER ?=
 CHAOS ?=
-FROM ?= 684ec48
-PROMISE ?=
 VERSION ?=
 PLATFORMS ?=
 # Releases are built with this Go version, regardless of the installed version. Its standard library becomes part of the
@@ -223,12 +221,11 @@ failover: ## kill -9 the leader of a three-node cluster under load ten times, an
 chaos: ## kill, freeze and partition nodes and fill their disks, while shops in all modes must keep their data consistent; CHAOS='-seed 42 -kills 100 -nodes 5 -stores log,Redis' passes options (needs root)
 	go run ./test/failover -how chaos -kills 30 $(CHAOS)
 
-upgrade: ## upgrade a three-node cluster and a single server to this code under load, and check that no request fails; FROM=684ec48 sets the commit to upgrade from
-	go run ./test/failover -upgrade-from $(FROM) -callers 16
-
-promise: ## check compatibility by running each release's black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a subset
+promise: ## check compatibility with the release: its API and commands, its programs, an upgrade under load, and its stored data
 	@script/ensure-test-servers >&2
-	@go run ./script/promise $(PROMISE)
+	go test -count=1 -v -timeout 2h ./test/upgrade -promise
+	go test -count=1 -v -timeout 30m ./test/commands -run TestCommands -promise
+	go test -count=1 -v -timeout 1h ./test/failover -run UpgradeFromTheRelease -promise
 
 bench: build ## measure the server's speed with 1, 64 and 256 callers, compared with the best that this machine can do; BENCH='--duration 30s' passes options
 	@script/bench $(BENCH)

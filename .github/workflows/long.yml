@@ -21,9 +21,8 @@ jobs:
           # Everything that make ci leaves out or samples.
           - {target: integration, minutes: 180}
           - {target: contract, minutes: 150}
-          # Compatibility with releases.
-          - {target: promise, minutes: 300}
-          - {target: upgrade, minutes: 45}
+          # Compatibility with the release.
+          - {target: promise, minutes: 90}
           - {target: installs, minutes: 90}
           # Tests that make integration skips or shortens.
           - {target: race, minutes: 240}
@@ -62,7 +61,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # several targets build earlier releases
+          fetch-depth: 0 # make promise builds the release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Only CI saves this cache. A copy for each target would exceed the repository's quota.
       - uses: actions/cache/restore@v5

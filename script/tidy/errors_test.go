@@ -296,12 +296,11 @@ func TestPointersToTheManualResolve(t *testing.T) {
 
 func TestBrokenPointersAreFound(t *testing.T) {
 	tree := fstest.MapFS{
-		"docs/a.md":                      {Data: []byte("### tm.ErrX\n```\n# code\n```\ndocs/gone.md")},
-		"a.go":                           {Data: []byte("\"(see docs/a.md#tmerrx)\"\n// docs/a.md. docs/a.md#code")},
-		"alerts.yml":                     {Data: []byte("see docs/gone.md")},
-		"a_test.go":                      {Data: []byte("docs/gone.md")},
-		"testdata/a.go":                  {Data: []byte("docs/gone.md")},
-		"script/promise/releases/a.yaml": {Data: []byte("docs/gone.md")},
+		"docs/a.md":     {Data: []byte("### tm.ErrX\n```\n# code\n```\ndocs/gone.md")},
+		"a.go":          {Data: []byte("\"(see docs/a.md#tmerrx)\"\n// docs/a.md. docs/a.md#code")},
+		"alerts.yml":    {Data: []byte("see docs/gone.md")},
+		"a_test.go":     {Data: []byte("docs/gone.md")},
+		"testdata/a.go": {Data: []byte("docs/gone.md")},
 	}
 	require.Equal(t, []string{"a.go:2: docs/a.md#code", "alerts.yml:1: docs/gone.md"}, brokenPointers(t, tree))
 }
@@ -309,13 +308,13 @@ func TestBrokenPointersAreFound(t *testing.T) {
 var manualPointer = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\pL\pN_-]+))?`)
 
 // brokenPointers returns the mentions of a missing page or anchor outside of Markdown files. It skips tests, whose
-// fixtures invent pages, and the files about old releases.
+// fixtures invent pages.
 func brokenPointers(t *testing.T, tree fs.FS) (broken []string) {
 	require.NoError(t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (isExemptDir(name) || name == "script/promise/releases"):
+		case entry.IsDir() && isExemptDir(name):
 			return fs.SkipDir
 		case !entry.Type().IsRegular(), path.Ext(name) == ".md", strings.HasSuffix(name, "_test.go"):
 			return nil

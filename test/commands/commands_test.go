@@ -3,17 +3,14 @@
 package commands
 
 import (
-	"cmp"
 	"flag"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/testing/supported"
@@ -23,9 +20,9 @@ import (
 const root = "../.."
 
 var (
-	release   = flag.String("release", "", "`commit` of the release with which TestCommands compares the working tree; by default that is compared with itself")
-	candidate = flag.String("candidate", "", "`commit` that takes the place of the working tree")
-	verbose   = flag.Bool("transcript", false, "log the output of every command")
+	promise = flag.Bool("promise", false, "compare the working tree with the release, instead of with itself")
+	update  = flag.Bool("update", false, "with -promise, correct the list of intended breaks")
+	verbose = flag.Bool("transcript", false, "log the output of every command")
 )
 
 // notCompared lists the commands that have --json, but that the scenario does not run.
@@ -36,25 +33,28 @@ var notCompared = []string{
 }
 
 func TestCommands(t *testing.T) {
-	if *release == "" {
-		testenv.Integration(t)
-	}
+	testenv.Integration(t)
 	flags := flagsOfRelease(t)
 	// Both versions call the same participant, because the ID of a problem depends on its address.
 	participant := httptest.NewServer(participantHandler())
 	defer participant.Close()
-	record := func(name, commit string) []result {
+	record := func(name, program string) []result {
 		var results []result
 		played := t.Run(name, func(t *testing.T) {
-			s := newScenario(t, buildProgram(t, commit), participant.URL)
+			s := newScenario(t, program, participant.URL)
 			s.play(flags)
 			results = s.results
 		})
 		require.True(t, played)
 		return results
 	}
-	was := record("release", *release)
-	now := record("present", *candidate)
+	current := testenv.QiaoProgram(t)
+	baseline := current
+	if *promise {
+		baseline = supported.Build(t, supported.ReleaseTree(t, root), "./cmd/qiao")
+	}
+	was := record("baseline", baseline)
+	now := record("present", current)
 	require.Len(t, now, len(was))
 
 	for command := range flags {
@@ -63,29 +63,37 @@ func TestCommands(t *testing.T) {
 			t.Errorf("add qiao %s to the scenario", command)
 		}
 	}
+	var found []string
 	c := newComparison(was)
 	for i := range was {
-		t.Run(was[i].stage+"/"+was[i].line, func(t *testing.T) {
-			// Each difference is a separate assertion, so that an intended correction cannot hide another difference.
-			for _, difference := range c.differences(was[i], now[i]) {
-				assert.Fail(t, difference)
-			}
-		})
+		for _, difference := range c.differences(was[i], now[i]) {
+			t.Logf("%s: qiao %s: %s", was[i].stage, was[i].line, difference)
+			found = append(found, describeBreak(was[i].line, difference))
+		}
 	}
+	if !*promise {
+		require.Empty(t, found, "the scenario is not repeatable")
+		return
+	}
+	if *update {
+		require.NoError(t, supported.UpdateBreaks(root, "output", found))
+		return
+	}
+	require.NoError(t, supported.CheckBreaks(root, "output", found))
 }
 
-// flagsOfRelease returns the flags that each command has in the release. If no release is given, it combines the flags
-// of all releases.
+// describeBreak returns the entry for a difference in the list of breaks. It has neither the command's flags and labels
+// nor array indexes, so that one changed value needs only one entry.
+func describeBreak(line, difference string) string {
+	command, _, _ := strings.Cut(line, " -")
+	command, _, _ = strings.Cut(command, " <")
+	return "qiao " + command + ": " + strings.Join(strings.Fields(index.ReplaceAllString(difference, "")), " ")
+}
+
+// flagsOfRelease returns the flags that each command has in the release.
 func flagsOfRelease(t *testing.T) map[string][]string {
-	files, err := filepath.Glob(filepath.Join(root, supported.ReleasesDir, cmp.Or(*release, "*"), "offers.txt"))
+	offers, err := os.ReadFile(filepath.Join(root, supported.RecordDir, "offers.txt"))
 	require.NoError(t, err)
-	require.NotEmpty(t, files, "%s has no such release", supported.ReleasesDir)
-	var offers []byte
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		offers = append(offers, text...)
-	}
 	flags := map[string][]string{}
 	for line := range strings.Lines(string(offers)) {
 		command, rest, isLong := strings.Cut(line, " --")
@@ -98,18 +106,4 @@ func flagsOfRelease(t *testing.T) map[string][]string {
 		}
 	}
 	return flags
-}
-
-// buildProgram returns the path of a qiao binary that is built from commit, or from the working tree if commit is
-// empty.
-func buildProgram(t *testing.T, commit string) string {
-	if commit == "" {
-		return testenv.QiaoProgram(t)
-	}
-	tree, err := supported.Checkout(t.Context(), root, commit)
-	require.NoError(t, err)
-	program := filepath.Join(t.TempDir(), "qiao")
-	out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-buildvcs=false", "-o", program, "./cmd/qiao").CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return program
 }

@@ -20,6 +20,7 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -164,7 +165,7 @@ func (s *scenario) stuck() {
 
 	changed := s.begin("changed", never)
 	s.takeStock(changed.XID(), 2)
-	_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n + 5 WHERE id = 2")
+	_, err := s.db.ExecContext(datasource.AllowLocal(ctx), "UPDATE stock SET n = n + 5 WHERE id = 2")
 	require.NoError(s.t, err)
 	_ = changed.Rollback(ctx)
 	s.awaitProblem("<changed>", operator.ProblemRowsChanged)

@@ -77,9 +77,6 @@ func (s *scenario) stopServices() {
 func (s *scenario) connect(application string) *client.Client {
 	c, err := client.Open(s.t.Context(), client.Config{
 		Addresses: []string{s.server}, ApplicationID: application, Logger: slog.New(slog.DiscardHandler),
-		// This behaves as if there were no preset, but qiao doctor adds no note about it. The doctor's findings can
-		// therefore be compared with a release's.
-		Preset: 1, Without: ^client.Safeguard(0),
 	})
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { closeNow(c) })

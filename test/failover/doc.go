@@ -6,10 +6,11 @@
 // these modes:
 //
 //   - "make failover" kills the leader, and measures how long no transaction could begin.
-//   - "make upgrade" replaces the binary of an earlier commit with the current one. No request may fail.
 //   - "make chaos" injects faults into nodes, network links and disks, with each node in a separate network namespace.
 //     Meanwhile, sample shops take orders in every transaction mode, and check their accounts at the end.
 //   - The flag "-how members" adds and removes nodes. No request may fail.
 //
 // Every mode checks that nothing acknowledged was lost, and that every transaction ended.
+//
+// TestUpgradeFromTheRelease, a part of "make promise", uses the same nodes and load for a rolling upgrade.
 package main

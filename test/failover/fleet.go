@@ -27,10 +27,10 @@ type fleet struct {
 	nodes  []*node
 	ports  child.Ports
 	cgroup ioCgroup // throttles the nodes' disks; only set in a chaos run
-	// store is the database or Redis that the nodes share, and storeFlags are their flags for it. Without it, they form a
-	// cluster on the embedded log.
-	store      *child.Process
+	// storeFlags are the nodes' flags for the database or Redis that they share. Without them, the nodes form a cluster on
+	// the embedded log. store is that server, if the fleet runs it.
 	storeFlags []string
+	store      *child.Process
 }
 
 type node struct {
@@ -67,25 +67,33 @@ func (f *fleet) add(name, address, logs string) *node {
 	return n
 }
 
-// start runs program on all nodes, and waits until they have a leader. Each node keeps its data in a subdirectory of
-// dir. If a node already has a command, such as "ip netns exec a", that command is used as a prefix.
+// start launches the nodes, and waits until they have a leader.
 func (f *fleet) start(ctx context.Context, program, dir string, flags ...string) error {
+	if err := f.launch(ctx, program, dir, flags...); err != nil {
+		return err
+	}
+	if _, err := f.leader(ctx); err != nil {
+		return errors.Join(err, f.stop())
+	}
+	return nil
+}
+
+// launch runs program on all nodes. Each node keeps its data in a subdirectory of dir. If a node already has a command,
+// such as "ip netns exec a", that command is used as a prefix.
+func (f *fleet) launch(ctx context.Context, program, dir string, flags ...string) error {
 	var list []string
 	for _, n := range f.nodes {
 		list = append(list, n.name+"="+n.process.Address)
 	}
 	for _, n := range f.nodes {
 		store := []string{"--cluster-nodes", strings.Join(list, ","), "--cluster-node", n.name, "--data", filepath.Join(dir, n.name)}
-		if f.store != nil {
+		if f.storeFlags != nil {
 			store = append([]string{"--listen", n.process.Address}, f.storeFlags...)
 		}
 		n.process.Command = slices.Concat(n.process.Command, []string{program, "server", "--retry-after", "200ms", "--retry-max", "1s"}, store, flags)
 		if err := n.process.Start(ctx); err != nil {
 			return errors.Join(err, f.stop())
 		}
-	}
-	if _, err := f.leader(ctx); err != nil {
-		return errors.Join(err, f.stop())
 	}
 	return nil
 }
@@ -127,6 +135,20 @@ func (n *node) clusterStatus(ctx context.Context) (s clusterStatus, err error) {
 	return s, err
 }
 
+// ready reports whether the node's /ready endpoint returns 200. In a rolling restart, the next node may then be
+// stopped.
+func (n *node) ready(ctx context.Context) bool {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.process.Address+"/ready", nil)
+	if err != nil {
+		return false
+	}
+	answer, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return false
+	}
+	return answer.Body.Close() == nil && answer.StatusCode == http.StatusOK
+}
+
 // leader waits until some node reports that it is the leader, and returns that node.
 func (f *fleet) leader(ctx context.Context) (*node, error) {
 	var found *node
@@ -142,7 +164,7 @@ func (f *fleet) leader(ctx context.Context) (*node, error) {
 }
 
 func (f *fleet) leads(ctx context.Context, n *node) bool {
-	if f.store != nil {
+	if f.storeFlags != nil {
 		return n.electionGauge(ctx, "active")
 	}
 	s, err := n.clusterStatus(ctx)
@@ -168,7 +190,7 @@ func (n *node) takeDown(method string) (restore func(context.Context) error, err
 // catchUp waits until n has applied all log entries that the leader had applied at the time of the call. On a shared
 // store, it waits until n knows the active node.
 func (f *fleet) catchUp(ctx context.Context, n *node) error {
-	if f.store != nil {
+	if f.storeFlags != nil {
 		return await(ctx, "node "+n.name+" knows no active node", func() bool { return n.electionGauge(ctx, "has_active") })
 	}
 	var goal uint64

@@ -129,6 +129,16 @@ func (l *load) begunAfter(ctx context.Context, moment time.Time) (time.Time, err
 	}
 }
 
+// awaitProgress waits until at least 200 more transactions have begun, so that all callers are busy with a transaction.
+func (l *load) awaitProgress(ctx context.Context) error {
+	for range 200 {
+		if _, err := l.begunAfter(ctx, time.Now()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // transaction runs one transaction, and records the decision that the coordinator acknowledged.
 func (l *load) transaction(ctx context.Context) {
 	requestedAt := time.Now()

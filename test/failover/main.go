@@ -31,7 +31,6 @@ func main() {
 	flag.IntVar(&o.callers, "callers", 64, "callers, each with one transaction at a time")
 	flag.DurationVar(&o.pause, "pause", 2*time.Second, "how long the callers work between two kills")
 	flag.StringVar(&o.program, "qiao", "", "the qiao `program`; empty builds it")
-	flag.StringVar(&o.upgradeFrom, "upgrade-from", "", "instead of losing leaders, replace the program of this `commit`, or this program, by the present one on one node after the other")
 	flag.Uint64Var(&o.chaos.Seed, "seed", uint64(time.Now().Unix()), "the plan of -how chaos; the same seed makes the same one")
 	flag.IntVar(&o.chaos.Nodes, "nodes", 3, "nodes of the cluster of -how chaos, up to 5")
 	modes := flag.String("modes", "at,xa,tcc,saga", "the modes in which the clients of -how chaos take part (xa starts a MariaDB server)")
@@ -54,7 +53,6 @@ type options struct {
 	method         string
 	pause          time.Duration
 	program        string
-	upgradeFrom    string
 	chaos          chaos
 	stores         []string
 	serverFlags    []string // additional flags for the servers
@@ -74,12 +72,6 @@ func runSelectedMode(ctx context.Context, o options) error {
 		}
 	}
 	say := func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
-	if o.upgradeFrom != "" {
-		if err := upgradeAll(ctx, o, dir, say); err != nil {
-			return fmt.Errorf("%w; the logs are in %s", err, dir)
-		}
-		return os.RemoveAll(dir)
-	}
 	if o.method == "chaos" {
 		o.chaos.Program = o.program
 		o.chaos.Strikes = o.kills

@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The commands, flags, settings and their defaults, metrics and HTTP paths of each release must still exist in this
-// version, because operators and scripts rely on them.
+// The commands, flags, settings and their defaults, metrics and HTTP paths of the release must still exist in this
+// version, apart from the listed breaks, because operators and scripts rely on them.
 func TestCommandsSettingsAndMetricsStay(t *testing.T) {
 	offers := map[string]bool{}
 	program := testenv.DemoProgram(t)
@@ -36,22 +36,8 @@ func TestCommandsSettingsAndMetricsStay(t *testing.T) {
 			offers["path "+path] = true
 		}
 	}
-	if *release != "" {
-		record(t, "offers.txt", []byte(strings.Join(slices.Sorted(maps.Keys(offers)), "\n")+"\n"))
-	}
-	for _, file := range recorded(t, "offers.txt") {
-		for _, offer := range lines(t, file) {
-			if !offers[offer] && correctedOffers[offer] == "" {
-				t.Errorf("%s: this version lacks: %s", file, offer)
-			}
-		}
-	}
-}
-
-// correctedOffers lists entries that were wrong in a release. Each value explains why users cannot be relying on the
-// entry.
-var correctedOffers = map[string]string{
-	"setting retention 3m0s": "0, the default, keeps outcomes for 3 minutes or longer, as suits the store",
+	file := recorded(t, "offers.txt", func() []byte { return []byte(strings.Join(slices.Sorted(maps.Keys(offers)), "\n") + "\n") })
+	checkBreaks(t, "offer", slices.DeleteFunc(lines(t, file), func(offer string) bool { return offers[offer] }))
 }
 
 func lines(t *testing.T, file string) []string {

@@ -25,7 +25,7 @@ func TestOnceReturnsStoredResults(t *testing.T) {
 		app, err := qiao.Connect(t.Context(), "shop", testenv.Qiao(t).Address())
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, app.Close(context.Background())) })
-		db, err := app.OpenDB(t.Context(), "sqlite", filepath.Join(dir, file))
+		db, err := app.OpenDB(t.Context(), "sqlite", filepath.Join(dir, file)+"?_pragma=busy_timeout(60000)")
 		require.NoError(t, err)
 		once, err := qiao.SetupOnceWith[order](t.Context(), app, db, qiao.OnceConfig{Options: qiao.Options{Name: "place-order"}, Keep: century})
 		require.NoError(t, err)

@@ -24,49 +24,49 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-var release = flag.String("release", "", "record what this version offers, as the release with this commit")
+var (
+	record = flag.Bool("record", false, "record the working tree's API, commands, settings and metrics as those of the release")
+	update = flag.Bool("update", false, "correct the list of intended breaks")
+)
 
-// record stores a file of the release that -release names.
-func record(t *testing.T, name string, content []byte) {
+// recorded returns the path of a file of the release's record. With -record, it first writes current() to that file.
+func recorded(t *testing.T, name string, current func() []byte) string {
 	t.Helper()
-	dir := filepath.Join("testdata", "releases", *release)
-	require.NoError(t, os.MkdirAll(dir, 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
-}
-
-// recorded returns the path of each release's file with that name.
-func recorded(t *testing.T, name string) (files []string) {
-	t.Helper()
-	releases, err := supported.Releases(root)
-	require.NoError(t, err)
-	require.Subset(t, releases, []string{"684ec48", "498f091e", "5fae03e7", "e1777357", "2da807bb", "42cb6fb4"})
-	for _, commit := range releases {
-		files = append(files, filepath.Join("testdata", "releases", commit, name))
+	file := filepath.Join(root, supported.RecordDir, name)
+	if *record {
+		require.NoError(t, os.WriteFile(file, current(), 0o644))
 	}
-	return files
+	return file
 }
 
-// Programs that compiled against a release compile against this version.
+// checkBreaks requires that the found breaks are exactly the listed breaks of that kind.
+func checkBreaks(t *testing.T, kind string, found []string) {
+	t.Helper()
+	if *update {
+		require.NoError(t, supported.UpdateBreaks(root, kind, found))
+		return
+	}
+	require.NoError(t, supported.CheckBreaks(root, kind, found))
+}
+
+// Programs that compiled against the release compile against this version, apart from the listed breaks.
 func TestPackagesAreCompatible(t *testing.T) {
 	testenv.Integration(t)
 	current := loadSupported(t)
-	if *release != "" {
-		record(t, "packages.zip", archivePackages(t, current))
-	}
-	for _, file := range recorded(t, "packages.zip") {
-		old := readPackages(t, file)
-		require.GreaterOrEqual(t, len(old), 32, "packages in %s", file)
-		for path, was := range old {
-			now := current[path]
-			if now == nil {
-				t.Errorf("%s: package %s is gone from %s", file, path, supported.Page)
-				continue
-			}
-			for _, message := range incompatible(was, now) {
-				t.Errorf("%s: %s: %s", file, path, message)
-			}
+	old := readPackages(t, recorded(t, "packages.zip", func() []byte { return archivePackages(t, current) }))
+	require.GreaterOrEqual(t, len(old), 32, "recorded packages")
+	var found []string
+	for path, was := range old {
+		name := strings.TrimPrefix(strings.TrimPrefix(path, module), "github.com/qiao-tx/") // tm, or qiao for the root
+		if current[path] == nil {
+			found = append(found, name+": the package is gone from "+supported.Page)
+			continue
+		}
+		for _, message := range incompatible(was, current[path]) {
+			found = append(found, name+": "+strings.ReplaceAll(message, module, ""))
 		}
 	}
+	checkBreaks(t, "api", found)
 }
 
 func TestChangesBehindAnAliasAreFound(t *testing.T) {

@@ -128,7 +128,8 @@ func rollBack(t *testing.T, c undoCase, records []undoRecord) {
 	t.Helper()
 	resource, db := open(t, c)
 	before := table(t, db)
-	execute(t.Context(), t, db, c.change)
+	local := datasource.AllowLocal(t.Context())
+	execute(local, t, db, c.change)
 	require.NotEqual(t, before, table(t, db))
 	for _, r := range records {
 		insert := `INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified)
@@ -136,7 +137,7 @@ func rollBack(t *testing.T, c undoCase, records []undoRecord) {
 		if c.driver == "pgx" {
 			insert = strings.Replace(insert, "(?, ?, ?, ?", "($1, $2, $3, $4", 1)
 		}
-		_, err := db.ExecContext(t.Context(), insert, r.Branch, r.XID, r.Context, r.Rollback)
+		_, err := db.ExecContext(local, insert, r.Branch, r.XID, r.Context, r.Rollback)
 		require.NoError(t, err)
 	}
 	status, err := resource.Rollback(t.Context(), rm.Branch{

@@ -1,4 +1,5 @@
-// Package supported lists the packages and the releases that the compatibility promise covers.
+// Package supported lists the packages that the compatibility promise covers, the release that they are compared
+// with, and the intended breaks.
 package supported
 
 import (
@@ -36,18 +37,8 @@ func Listed(root, heading string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-// ReleasesDir contains a subdirectory for each release, named after its commit, which records the interfaces that the
-// release offered.
-const ReleasesDir = "test/upgrade/testdata/releases"
-
-// Releases returns the commits of the releases whose programs must keep working.
-func Releases(root string) (commits []string, err error) {
-	entries, err := os.ReadDir(filepath.Join(root, ReleasesDir))
-	for _, entry := range entries {
-		commits = append(commits, entry.Name())
-	}
-	return commits, err
-}
+// RecordDir holds the record of the API, commands, flags, settings and metrics of the release.
+const RecordDir = "test/upgrade/testdata/release"
 
 // ModuleOf returns the directory of the module that contains dir. Both are relative to root.
 func ModuleOf(root, dir string) string {
