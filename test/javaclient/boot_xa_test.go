@@ -62,7 +62,7 @@ func (m *mixed) testOverlappingXABranches(t *testing.T) {
 	assert.Equal(t, map[string]int{"ann": 100, "bob": 100 - rounds}, accounts(t, m.plain))
 }
 
-// withXADrivers replaces the JDBC drivers that Spring Boot selects with the versions that docs/modes-reference.md
+// withXADrivers replaces the JDBC drivers that Spring Boot selects with the versions that docs/saga.md
 // recommends.
 func withXADrivers(t *testing.T, classpath string) string {
 	drivers, err := testenv.MavenClasspath([]byte(`<project>
