@@ -98,14 +98,11 @@ func (c *Conn) markDeadlock(err error) error {
 }
 
 // clusterConflict wraps the error of a COMMIT that a database cluster has refused, and that is proven to have had no
-// effect. It matches rm.ErrLockConflict. For compatibility it also matches ErrOutcomeUnknown, by which existing
-// programs recognize this case.
+// effect. It matches rm.ErrLockConflict.
 type clusterConflict struct{ error }
 
-func (c clusterConflict) Unwrap() error { return c.error }
-func (clusterConflict) Is(target error) bool {
-	return target == rm.ErrLockConflict || target == wrap.ErrOutcomeUnknown
-}
+func (c clusterConflict) Unwrap() error      { return c.error }
+func (clusterConflict) Is(target error) bool { return target == rm.ErrLockConflict }
 
 // serializationFailure wraps an error of AT so that errors.As also finds the driver's error for a serialization
 // failure.

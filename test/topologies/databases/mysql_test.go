@@ -52,7 +52,7 @@ func TestAReplicationGroupWithTwoWriters(t *testing.T) {
 	c := cluster{testenv.MySQLGroup(t, 2, true), "?group_replication_consistency=%27BEFORE%27"}
 	c.test(t)
 	t.Run("a failed certification is retried under AT", func(t *testing.T) {
-		require.ErrorIs(t, c.failedCertification(t, datasource.AT), datasource.ErrOutcomeUnknown, "as in earlier releases")
+		require.NotErrorIs(t, c.failedCertification(t, datasource.AT), datasource.ErrOutcomeUnknown)
 	})
 	t.Run("a failed certification is retried under XA", func(t *testing.T) { _ = c.failedCertification(t, datasource.XA) })
 	t.Run("XA is warned of", func(t *testing.T) {
