@@ -8,6 +8,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"net"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -169,21 +171,28 @@ func TestBatchRoundTrips(t *testing.T) {
 		conn = tx.Conn().PgConn().Conn().(*countedConn)
 		return nil
 	}))
+	writes := slices.DeleteFunc(slices.Clone(batchStatements), func(sql string) bool { return strings.HasPrefix(sql, "SELECT") })
 	for _, c := range []struct {
 		statements []string
 		// most is the maximum number of round trips for each place. It includes BEGIN, COMMIT and the place's other
 		// statements.
 		most map[string]int64
+		// allowsDirty lets queries join a segment. A protected query runs by itself.
+		allowsDirty bool
 	}{
-		{batchStatements[:1], map[string]int64{"pool": 3, "first": 3, "later": 9}},
-		{batchStatements, map[string]int64{"pool": 3, "first": 4, "later": 12}},
-		{[]string{deleteOrder}, map[string]int64{"pool": 10, "first": 10, "later": 20}},
+		{statements: batchStatements[:1], most: map[string]int64{"pool": 3, "first": 3, "later": 9}},
+		{statements: writes, most: map[string]int64{"pool": 3, "first": 4, "later": 12}},
+		{statements: batchStatements, most: map[string]int64{"pool": 3, "first": 4, "later": 12}, allowsDirty: true},
+		{statements: []string{deleteOrder}, most: map[string]int64{"pool": 10, "first": 10, "later": 20}},
 	} {
 		for name, place := range places {
 			var trips, requests int64 = math.MaxInt64, 0
 			for run := 0; run < 4 && trips > c.most[name]; run++ { // the first runs also prepare statements
 				s.reset()
 				require.NoError(t, s.global(func(ctx context.Context) error {
+					if c.allowsDirty {
+						ctx = datasource.AllowDirty(ctx)
+					}
 					conn.writes.Store(0)
 					s.counted.requests.Store(0)
 					defer func() { trips, requests = conn.writes.Load(), s.counted.requests.Load() }()

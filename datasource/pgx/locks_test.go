@@ -62,7 +62,7 @@ func TestWaitsThatFail(t *testing.T) {
 		s.ok(s.pool.Exec(ctx, take, 1))
 		for _, taker := range s.takers() {
 			assert.ErrorIs(t, s.global(taker), rm.ErrLockConflict)
-			assert.ErrorIs(t, taker(datasource.WithGlobalLocks(t.Context())), rm.ErrLockConflict)
+			assert.ErrorIs(t, taker(datasource.WithGlobalLocks(datasource.AllowLocal(t.Context()))), rm.ErrLockConflict)
 			assert.Error(t, s.global(func(ctx context.Context) error {
 				ctx, cancel := context.WithTimeout(ctx, 40*time.Millisecond)
 				defer cancel()

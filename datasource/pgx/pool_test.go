@@ -164,7 +164,7 @@ func TestNothingBypassesAT(t *testing.T) {
 		before := s.items()
 		assert.ErrorIs(t, s.global(work), datasource.ErrUnsupported, name)
 		assert.Equal(t, before, s.items(), name)
-		assert.NoError(t, work(t.Context()), name)
+		assert.NoError(t, work(datasource.AllowLocal(t.Context())), name)
 	}
 }
 
@@ -332,8 +332,13 @@ func TestRefusalAbortsBatch(t *testing.T) {
 
 func TestLocalCost(t *testing.T) {
 	s := newShop(t, datasource.Config{}, nil)
+	local := datasource.AllowLocal(context.Background())
 	allocs := func(db querier) float64 {
-		return testing.AllocsPerRun(500, func() { _, _ = db.Exec(context.Background(), take, 9) })
+		return testing.AllocsPerRun(500, func() {
+			if _, err := db.Exec(local, take, 9); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 	plain, own := allocs(s.plain), allocs(s.pool)
 	t.Logf("%v allocations, and %v on pgxpool", own, plain)

@@ -143,7 +143,7 @@ func (s *shop) likePgx(name string, work func(ctx context.Context, db querier, s
 	s.reset()
 	before := s.items()
 	want := run(s.Context(), s.plain)
-	assert.Equal(s, want, run(s.Context(), s.pool), name)
+	assert.Equal(s, want, run(datasource.AllowLocal(s.Context()), s.pool), name)
 	for _, outcome := range []error{errRollBack, nil} {
 		err := s.global(func(ctx context.Context) error {
 			assert.Equal(s, want, run(ctx, s.pool), name)

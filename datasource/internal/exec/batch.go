@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
@@ -57,7 +58,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 // executeBatch runs the statements in order. Where possible, it groups consecutive statements into a segment, which
 // shares its round trips to the database. The remaining statements run one by one.
 func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Result, _ error) {
-	t.locks.StartBatch()
+	t.locks.StartBatch(slices.ContainsFunc(batch, func(r Request) bool { return r.Parsed.Reads != nil && len(r.Parsed.Reads.Selects) > 0 }))
 	for len(results) < len(batch) {
 		rest := batch[len(results):]
 		// executeSegment either runs some statements, or says how many must run one by one.

@@ -49,9 +49,9 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 }
 
 // StartBatch must be called before a batch. In an implicit transaction, it postpones the statements' reservations until
-// EndBatch.
-func (l *Locker) StartBatch() {
-	l.reservesAtBatchEnd = l.tx.Implicit() && !l.source.ProtectsReads() // locking reads register at once, and cannot be postponed
+// EndBatch. It does not if the batch has a protected query, which may have to register its locks at once.
+func (l *Locker) StartBatch(hasProtectedQuery bool) {
+	l.reservesAtBatchEnd = l.tx.Implicit() && !hasProtectedQuery
 }
 
 // EndBatch makes the reservation that StartBatch has postponed, if any. Call it after all statements of the batch have
