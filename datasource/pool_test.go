@@ -54,7 +54,7 @@ func onPools(t *testing.T, cfg datasource.Config, open poolOpener, test func(*sh
 		s := &shop{T: t, tm: c.TM(), driver: driver, db: open(t, c, cfg)}
 		t.Cleanup(func() { _ = s.db.Close() })
 		s.exec(t.Context(), "CREATE TABLE stock (id INT PRIMARY KEY, n INT)")
-		s.exec(t.Context(), "INSERT INTO stock VALUES (1, 100), (2, 100)")
+		s.execLocally("INSERT INTO stock VALUES (1, 100), (2, 100)")
 		test(s)
 	}
 	parts := map[string]func(*testing.T){"PostgreSQL": func(t *testing.T) { run(t, cfg, "pgx", testenv.PostgreSQL(t)) }}
@@ -62,6 +62,12 @@ func onPools(t *testing.T, cfg datasource.Config, open poolOpener, test func(*sh
 		parts[server.Name] = func(t *testing.T) { run(t, cfg, "mysql", server.Database(t)) }
 	}
 	testenv.Together(t, parts)
+}
+
+// execLocally runs a statement outside of global transactions, as strict mode allows it.
+func (s *shop) execLocally(statement string) {
+	s.Helper()
+	s.exec(datasource.AllowLocal(s.Context()), statement)
 }
 
 // autocommit returns a function that runs a statement outside of an explicit local transaction.
@@ -142,7 +148,7 @@ func TestMaxConnsKeepsSessionsApart(t *testing.T) {
 		require.NoError(s, err)
 		s.exec(ctx, "CREATE TEMPORARY TABLE mine (id INT)")
 		assert.Zero(s, s.number("SELECT COUNT(*) FROM mine"), "the session stays with its connection")
-		_, err = other.ExecContext(ctx, "DELETE FROM mine")
+		_, err = other.ExecContext(datasource.AllowLocal(ctx), "DELETE FROM mine")
 		require.ErrorContains(s, err, "mine", "and is not passed on")
 
 		impatient, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
@@ -162,7 +168,7 @@ func TestMaxConnsNamesItselfInADeadlock(t *testing.T) {
 		s.exec(holder, takeHot)
 		conn, err := s.db.Conn(s.Context())
 		require.NoError(s, err)
-		_, err = conn.ExecContext(s.Context(), takeCold) // from now on, conn must keep its database session
+		_, err = conn.ExecContext(datasource.AllowLocal(s.Context()), takeCold) // from now on, conn must keep its database session
 		require.NoError(s, err)
 		wait := s.startOrders(1, func(ctx context.Context) error {
 			_, err := conn.ExecContext(ctx, takeHot)

@@ -66,18 +66,19 @@ func (c *Conn) canProtect(ctx context.Context, scope Scope, r Request, obstacle 
 // A query may run twice if it takes no locks, has no side effects and is not random.
 // It is checked if the coordinator supports that, and if it is a plain SELECT
 // without locks or side effects.
-func (c *Conn) chooseProtection(ctx context.Context, scope Scope, call *strategy.Call) (err error) {
+func (c *Conn) chooseProtection(ctx context.Context, scope Scope, call *strategy.Call) {
 	st := call.Request.Parsed
 	effects := c.effectsOf(ctx, st.Calls)
 	harmless := st.Reads.Lock == "" && !st.ChangesSession && !effects.SideEffects
 	call.MayRunTwice = harmless && !effects.Random
-	call.TracksReads, err = c.tracksReads(ctx)
+	if !call.TracksReads {
+		c.warnOfFallback(ctx)
+	}
 	call.Plain = harmless && st.Kind == sqlparse.Read && !st.NestedLock
 	call.ChecksReads = call.TracksReads && call.Plain
 	if call.ChecksReads && st.Reads.CountsAllRows() && !scope.Repeatable() { // a check would wait for every writer of the table
 		call.LocksReads = false
 	}
-	return err
 }
 
 // effectsOf returns the combined effects of the called functions. A function that cannot be looked up is assumed to
@@ -91,20 +92,13 @@ func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Eff
 	return e
 }
 
-// tracksReads reports whether the coordinator remembers reads. If it does not, tracksReads logs a warning once.
+// tracksReads reports whether the coordinator remembers reads.
 func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
-	s := c.source
-	if s.Optional.ReadTracker != nil {
-		tracks, err := s.Optional.ReadTracker.TracksReads(ctx)
-		if err != nil {
-			return tracks, err
-		}
-		if tracks {
-			return true, nil
-		}
+	tracker := c.source.Optional.ReadTracker
+	if tracker == nil {
+		return false, nil
 	}
-	c.warnOfFallback(ctx)
-	return false, nil
+	return tracker.TracksReads(ctx)
 }
 
 // committedRead holds the state that is carried from one attempt to the next, for a statement whose queries
@@ -274,7 +268,7 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	s.step.WantsValues = p.wantsValues
 	s.step.AvoidsCounters = p.hasCheckLeft(call)
 	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) {
-		result, err := s.step.LockReads(ctx, t.answers.LookAhead)
+		result, err := s.lockReads(ctx)
 		if err != nil {
 			return result, err
 		}
@@ -293,10 +287,7 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	if err := t.conn.admitUnprotected(ctx, t.state.Scope(), call.Request, s.step.ReadGap); err != nil {
 		return nil, err
 	}
-	if s.step.Statement.Reads.Lock != "" {
-		return nil, t.answers.SupersedeReads(ctx, s.step, call)
-	}
-	return nil, nil
+	return nil, s.supersedeReads(ctx, call)
 }
 
 // needsNewSnapshot reports whether a locked query on PostgreSQL should restart its transaction. The previous holder of

@@ -186,10 +186,14 @@ func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call st
 	if err != nil {
 		return call, calls, strategy.ExplainRead(c.dialect, err)
 	}
-	if call.LocksReads && c.source.ChoosesProtection() {
-		if err := c.chooseProtection(ctx, scope, &call); err != nil {
+	if call.LocksReads && c.source.CommittedReads {
+		call.TracksReads, err = c.tracksReads(ctx)
+		if err != nil {
 			return call, calls, err
 		}
+	}
+	if call.LocksReads && c.source.ChoosesProtection() {
+		c.chooseProtection(ctx, scope, &call)
 	}
 
 	if plan.Protected(r.Parsed) || call.LocksReads {

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
 	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
@@ -21,9 +20,8 @@ import (
 type Source struct {
 	Config
 
-	schemas     schemacheck.Cache
-	locks       rowlock.Shared
-	slowHolders answer.SlowHolders
+	schemas schemacheck.Cache
+	locks   rowlock.Shared
 	// These sets serve the protection of queries from uncommitted values. They are
 	// keyed by the statement's text without its values.
 	//

@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"errors"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
@@ -44,21 +45,31 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		read = t.newCommittedRead(call)
 		defer read.close()
 	}
+	// Under LockReads, CommittedReads still needs the values that a query has read, to refuse a lost update.
+	st := call.Request.Parsed
+	wantsValues := call.LocksReads && t.conn.source.CommittedReads && !plan.Writes(st) && st.Reads.Lock == ""
 	var s statement
 	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
 		var err error
-		if read != nil {
+		switch {
+		case read != nil:
 			err = s.tryCommittedRead(ctx, a, call, read)
-		} else {
-			err = s.try(ctx)
+		case wantsValues:
+			err = s.lockWithValues(ctx, a, call)
+			wantsValues = !errors.Is(err, retry.NeedsLocks)
+		default:
+			err = s.try(ctx, call)
 		}
 		t.conn.session.TakeChecks() // Drop any schema checks that were queued but not sent.
 		if err == nil {
 			s.releaseUnmatched(ctx, earlierGrants)
 		}
 		err = t.answers.CheckStatement(ctx, s.step, err)
+		if err == nil && s.recordValues != nil {
+			err = s.recordValues()
+		}
 		return s.describeFailure(a, err), err
 	})
 	if err != nil {
@@ -79,22 +90,84 @@ type statement struct {
 	tx     *Tx
 	step   *strategy.Step
 	result Result
+	// recordValues is set by lockWithValues. It is called once the answer has been checked.
+	recordValues func() error
 }
 
 // try locks the rows that the statement reads, if LockReads requires that. It then plans and runs the statement, unless
 // that is a query and has already run.
-func (s *statement) try(ctx context.Context) (err error) {
+func (s *statement) try(ctx context.Context, call strategy.Call) (err error) {
 	t := s.tx
 	if s.step.LocksReads {
-		s.result, err = s.step.LockReads(ctx, t.answers.LookAhead)
+		s.result, err = s.lockReads(ctx)
 		if err != nil {
 			return strategy.ExplainRead(t.conn.dialect, err)
 		}
 		if !plan.Writes(s.step.Statement) {
-			return nil
+			return s.supersedeReads(ctx, call)
 		}
 	}
 	return s.planAndRun(ctx)
+}
+
+// lockReads plans the statement's queries, and locks their rows; see strategy.Step.LockReads.
+func (s *statement) lockReads(ctx context.Context) (Result, error) {
+	selections, err := s.step.PlanSelections(ctx)
+	if err != nil {
+		return Result{}, err
+	}
+	if err := s.tx.dropCatalogSnapshot(); err != nil {
+		return Result{}, err
+	}
+	return s.step.LockReads(ctx, selections, s.tx.answers.LookAhead)
+}
+
+// dropCatalogSnapshot restarts the transaction if planning may have started its snapshot by reading the catalogue. The
+// snapshot must start after the wait for rows.
+func (t *Tx) dropCatalogSnapshot() error {
+	if t.state.Restartable() && !t.state.Single() && t.conn.session.TakeCatalogSnapshot() {
+		return t.restart(noWait)
+	}
+	return nil
+}
+
+// lockWithValues runs a plain query under LockReads, and collects the values that it returns. Global locks do not stop a
+// writer outside of global transactions, so only these values show that a later write would lose that writer's update.
+//
+// If the hidden copies of the values may have made the query fail, it returns retry.NeedsLocks. The next attempt then
+// selects only the keys.
+func (s *statement) lockWithValues(ctx context.Context, a *attempt.Attempt, call strategy.Call) error {
+	t := s.tx
+	s.step.WantsValues = true
+	obstacle, err := s.runProtectedRead(ctx, a, func() (Result, error) {
+		result, err := s.lockReads(ctx)
+		if err != nil {
+			return result, err
+		}
+		s.recordValues, err = t.answers.CollectValues(ctx, s.step, call)
+		return result, err
+	})
+	if err != nil {
+		return strategy.ExplainRead(t.conn.dialect, err)
+	}
+	alreadyReloaded := t.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, obstacle != nil /* member */)
+	if obstacle == nil {
+		return nil
+	}
+	a.RefusedByCache = false
+	if !alreadyReloaded && a.Failure(retry.Statement, obstacle).StaleTables > 0 { // a hidden column may have been dropped
+		a.InvalidateTables()
+		return retry.SchemaChanged
+	}
+	return retry.NeedsLocks
+}
+
+// supersedeReads records a query that has its own locking clause; see answer.Checker.SupersedeReads.
+func (s *statement) supersedeReads(ctx context.Context, call strategy.Call) error {
+	if !s.tx.conn.source.CommittedReads || s.step.Statement.Reads.Lock == "" {
+		return nil
+	}
+	return s.tx.answers.SupersedeReads(ctx, s.step, call)
 }
 
 // planAndRun plans the statement, reserves its rows and runs its strategy. It takes no locks for reads.
@@ -103,12 +176,8 @@ func (s *statement) planAndRun(ctx context.Context) error {
 	if err := s.step.MakePlan(ctx); err != nil {
 		return err
 	}
-	// Planning may have started the transaction's snapshot by reading the catalogue. Restart, because the snapshot must
-	// start after the wait for rows.
-	if t.state.Restartable() && !t.state.Single() && t.conn.session.TakeCatalogSnapshot() {
-		if err := t.restart(noWait); err != nil {
-			return err
-		}
+	if err := t.dropCatalogSnapshot(); err != nil {
+		return err
 	}
 	if err := s.step.Prepare(ctx); err != nil {
 		return err

@@ -79,7 +79,7 @@ func (c *Conn) newTx(kind txstate.Kind, scope Scope) *Tx {
 	t := &Tx{conn: c, state: txstate.New(kind, scope)}
 	t.locks = c.source.locks.Locker(&c.session, &t.journal, &t.state)
 	t.schema = c.source.schemas.Checker(&c.session, &t.state)
-	t.answers = answer.NewChecker(answerTx{t}, &t.state, &c.session, &c.source.slowHolders)
+	t.answers = answer.NewChecker(answerTx{t}, &t.state, &c.session)
 	return t
 }
 

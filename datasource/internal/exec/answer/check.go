@@ -276,7 +276,7 @@ func (a *Checker) timeLeft(d *dependency) time.Duration {
 // might never finish on a row that writers pass from one to the next, because every attempt would meet a holder.
 func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seenAt time.Time) error {
 	limit := a.timeLeft(w.dependency)
-	if limit <= 0 || w.gaveUpOnHolder(ctx) {
+	if limit <= 0 {
 		return a.failUnproven(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	return &Undecided{Wait: func() error {

@@ -58,10 +58,9 @@ func (u *Undecided) Unwrap() error { return cmp.Or[error](u.Cause, retry.Undecid
 // Checker checks the answers of one local transaction's statements. It keeps its deadline and its accepted answers
 // across all attempts at one statement, or across all statements of one call; see StartCall.
 type Checker struct {
-	tx          Tx
-	state       txstate.View
-	conn        *session.Session
-	slowHolders *SlowHolders
+	tx    Tx
+	state txstate.View
+	conn  *session.Session
 
 	// canStartOver is true during a call of several statements that began while the transaction was restartable. The
 	// whole call can then run again.
@@ -71,7 +70,7 @@ type Checker struct {
 	// lateRechecks counts the rechecks after the deadline; see maxLateRechecks.
 	lateRechecks int
 	// accepted holds the dependencies that need no further check, by identity. The value is nil if an earlier attempt
-	// has proved the answer. Otherwise it is the reason for a warning.
+	// has proved the answer. Otherwise it is the reason why the answer is unproven.
 	accepted map[string]error
 	// unconfirmed holds the keys of accepted for which the statement was run again, and whose answer no later attempt
 	// has repeated.
@@ -79,8 +78,8 @@ type Checker struct {
 }
 
 // NewChecker returns the Checker for a new local transaction.
-func NewChecker(tx Tx, state txstate.View, conn *session.Session, slow *SlowHolders) Checker {
-	return Checker{tx: tx, state: state, conn: conn, slowHolders: slow}
+func NewChecker(tx Tx, state txstate.View, conn *session.Session) Checker {
+	return Checker{tx: tx, state: state, conn: conn}
 }
 
 // StartStatement must be called before the first attempt at a statement. It resets the Checker, unless the statement
@@ -105,7 +104,7 @@ func (a *Checker) StartCall() {
 func (a *Checker) EndCall() { a.canStartOver = false }
 
 func (a *Checker) reset() {
-	*a = NewChecker(a.tx, a.state, a.conn, a.slowHolders)
+	*a = NewChecker(a.tx, a.state, a.conn)
 	a.deadline = time.Now().Add(a.waitLimit())
 }
 

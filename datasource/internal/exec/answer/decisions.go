@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -17,7 +16,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/backoff"
-	"github.com/qiao-tx/qiao/internal/lru"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -42,9 +40,8 @@ const minRequestTimeout = time.Second
 // rows.
 type decisionWait struct {
 	*dependency
-	read        reader
-	slowHolders *SlowHolders
-	deadline    time.Time
+	read     reader
+	deadline time.Time
 	// locks holds the global lock keys of the rows being waited for.
 	locks image.Locks
 	// A lock group is a set of transactions that may subtract from (debit) the same
@@ -72,7 +69,7 @@ type decisionWait struct {
 // askCoordinator computes the lock keys of a dependency's rows, and asks the coordinator whether they are free. It does not
 // wait; the returned decisionWait holds the response.
 func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader) (*decisionWait, error) {
-	w := &decisionWait{dependency: d, read: read, slowHolders: a.slowHolders, deadline: a.deadline}
+	w := &decisionWait{dependency: d, read: read, deadline: a.deadline}
 	switch locks, err := d.lockKeys(ctx, read); {
 	case err == nil:
 		w.locks = locks
@@ -164,11 +161,6 @@ func (w *decisionWait) holderRollsBack() bool {
 	return conflict != nil && conflict.FailFast && !conflict.Deadlock
 }
 
-// gaveUpOnHolder reports whether this transaction has already given up waiting for the current holder.
-func (w *decisionWait) gaveUpOnHolder(ctx context.Context) bool {
-	return w.slowHolders.has(w.owner(ctx), w.holder().Holder)
-}
-
 // ignoreUpdatedRows stops waiting for rows that their holders have only updated, if the answer depends only on the rows'
 // existence. It reads each holder's undo records, removes these rows from locks, and asks the coordinator about the
 // rest.
@@ -186,9 +178,6 @@ func (w *decisionWait) ignoreUpdatedRows(ctx context.Context) {
 	}
 }
 
-// errCallerTimesOut marks a wait that was cut short because the service that called this handler is about to time out.
-var errCallerTimesOut = errors.New("its wait has ended early, because the caller is about to time out")
-
 // await polls until the rows are free, a deadlock is reported, or the time is up. It leaves the outcome in w.obstacle,
 // and returns an error only if ctx has ended or the connection cannot be regained.
 //
@@ -196,7 +185,6 @@ var errCallerTimesOut = errors.New("its wait has ended early, because the caller
 // connection has no open transaction.
 func (w *decisionWait) await(ctx context.Context, limit, rollbackLimit time.Duration, idle bool) error {
 	source := w.step.Session.Source
-	owner := w.owner(ctx)
 	if w.cursor == 0 {
 		// This coordinator cannot detect a deadlock with this wait. Give up early, before the transactions that are
 		// waiting for this one time out.
@@ -219,10 +207,10 @@ func (w *decisionWait) await(ctx context.Context, limit, rollbackLimit time.Dura
 			}
 		}
 		if allowed < wait && time.Since(began) >= allowed {
-			w.obstacle = fmt.Errorf("%w: %w", errCallerTimesOut, w.obstacle)
+			w.obstacle = fmt.Errorf("its wait has ended early, because the caller is about to time out: %w", w.obstacle)
 			break
 		}
-		if !time.Now().Before(end) || w.gaveUpOnHolder(ctx) {
+		if !time.Now().Before(end) {
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
 			break
 		}
@@ -233,47 +221,10 @@ func (w *decisionWait) await(ctx context.Context, limit, rollbackLimit time.Dura
 		w.ask(waitCtx)
 	}
 
-	// Remember a holder for which another wait would be useless.
-	cutShort := errors.Is(w.obstacle, errCallerTimesOut) // in that case the holder is not necessarily slow
-	if holder := w.holder(); holder != nil && !cutShort {
-		outlastedLongWait := !holder.FailFast && limit > source.HoldWait
-		if holder.Deadlock || outlastedLongWait {
-			w.slowHolders.add(owner, holder.Holder)
-		}
-	}
-
 	_ = pause.End(nil)
 	w.obstacle = pause.Explain(w.obstacle)
 	if err := pause.Unpark(ctx); err != nil {
 		return err
 	}
 	return ctx.Err()
-}
-
-// SlowHolders remembers which holders recent transactions have given up waiting for. A loop over many rows of the same
-// holder then waits only once. It is shared by a data source, and is safe for concurrent use.
-type SlowHolders struct {
-	mu sync.Mutex
-	// pairs is a set whose keys have the form "waiter holder". Take removes an entry, and Put adds it as the most
-	// recently used.
-	pairs lru.Cache[bool]
-}
-
-func (s *SlowHolders) add(waiter, holder string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if waiter != "" {
-		s.pairs.Take(waiter + " " + holder)
-		s.pairs.Put(waiter+" "+holder, true)
-	}
-}
-
-func (s *SlowHolders) has(waiter, holder string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, found := s.pairs.Take(waiter + " " + holder)
-	if found {
-		s.pairs.Put(waiter+" "+holder, true)
-	}
-	return found
 }

@@ -36,19 +36,29 @@ func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step, call str
 // RememberValues records the values that a plain query has returned, because its locks do not stop every writer. If the
 // error wraps a retry.Reason, the query must run again.
 func (a *Checker) RememberValues(ctx context.Context, s *strategy.Step, call strategy.Call) error {
+	record, err := a.CollectValues(ctx, s, call)
+	if err != nil {
+		return err
+	}
+	return record()
+}
+
+// CollectValues does the part of RememberValues that needs the query's transaction. The returned function records the
+// values, so that the caller can first check the query's answer.
+func (a *Checker) CollectValues(ctx context.Context, s *strategy.Step, call strategy.Call) (record func() error, _ error) {
 	if len(s.Values) == 0 {
-		return nil
+		return func() error { return nil }, nil
 	}
 	r := queryRun{request: newCheckRead(s)}
 	r.request.Proven = true
 	for _, t := range s.Values {
 		missing, err := a.lockMissing(ctx, s, call, t)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		r.addTable(t, append(missing, uniqueValueLookups(t)...))
 	}
-	return a.record(ctx, s, call.TracksReads, &r)
+	return func() error { return a.record(ctx, s, call.TracksReads, &r) }, nil
 }
 
 // lockMissing returns a lookup for each key that the query names and no row has. LockReads has locked the primary keys.

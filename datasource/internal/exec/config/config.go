@@ -44,7 +44,7 @@ type Source struct {
 	// LockReads makes queries lock their rows, and refuses a query that cannot.
 	LockReads bool
 	// CommittedReads refuses a branch that overwrites a value that has changed since its global transaction read it.
-	// Without LockReads it also protects the queries; see ChoosesProtection.
+	// Without LockReads it also decides how queries are protected; see ChoosesProtection.
 	CommittedReads bool
 	// BesideXA is true if the data source also runs XA branches, whose writes are checked against its queries.
 	BesideXA bool

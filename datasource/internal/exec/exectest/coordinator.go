@@ -14,8 +14,8 @@ import (
 
 // coordinator is the scripted coordinator of a story, which is one test case. It
 // prints each request, and returns the reply that the test's script gives for it. It
-// offers all optional features: the lock queue, shared locks and the tracking of
-// reads.
+// offers all optional features: the lock queue, shared locks and, without the
+// option "untracked", the tracking of reads.
 type coordinator struct{ story *story }
 
 // ask prints a request, and converts the script's reply. It also returns the text of
@@ -51,10 +51,15 @@ func formatKeys(keys string, shared int, groups protocol.LockGroups) string {
 
 func (coordinator) RegisterResource(context.Context, rm.Resource) error { return nil }
 func (coordinator) SharesLocks(context.Context) bool                    { return true }
-func (coordinator) TracksReads(context.Context) (bool, error)           { return true, nil }
+func (c coordinator) TracksReads(context.Context) (bool, error) {
+	return !c.story.has("untracked"), nil
+}
 
 func (c coordinator) RegisterBranch(_ context.Context, r rm.Registration) (int64, error) {
 	_, _, err := c.ask("register " + formatKeys(r.LockKey, r.Shared, r.Groups))
+	if r.NoReads != nil {
+		*r.NoReads = !c.story.remembersReads
+	}
 	return 1, err
 }
 
@@ -102,6 +107,7 @@ func (c coordinator) CheckRead(_ context.Context, _, _, keys string, q ext.Check
 			rows = append(rows, row[0])
 		}
 	}
+	c.story.remembersReads = c.story.remembersReads || len(read.Tables) > 0
 	if read.Proven {
 		request += ", proven"
 	}

@@ -40,6 +40,7 @@
 //	batch                  send the statements as one pgx batch
 //	locks-only             respect global locks outside of a global transaction
 //	reads=MODE             lock (the setting LockReads), or unprotected (without the safeguard CommittedReads)
+//	untracked              use a coordinator that does not track reads, so that queries lock their rows
 //	found-rows             make MySQL count matched rows instead of changed rows
 //	counter=TABLE          declare the table's column n as a counter
 //	partitioned=TABLE, policies=TABLE   give a PostgreSQL table partitions, or row-level security
@@ -100,6 +101,8 @@ type story struct {
 	options map[string]string
 	catalog *catalog
 	source  *exec.Source
+	// remembersReads is true once a query has sent the coordinator values to remember.
+	remembersReads bool
 }
 
 func (s *story) has(option string) bool {
@@ -111,7 +114,7 @@ func (s *story) has(option string) bool {
 func tell(t *testing.T, d *datadriven.TestData, ddl string) string {
 	s := &story{t: t, options: map[string]string{}}
 	for _, arg := range d.CmdArgs {
-		require.Contains(t, []string{"tx", "isolation", "pipelined", "batch", "locks-only", "reads", "decided-answers", "found-rows",
+		require.Contains(t, []string{"tx", "isolation", "pipelined", "batch", "locks-only", "reads", "untracked", "found-rows",
 			"counter", "partitioned", "policies"}, arg.Key, d.Pos)
 		s.options[arg.Key] = strings.Join(arg.Vals, "")
 	}
@@ -142,6 +145,7 @@ func (s *story) open(database, ddl string) {
 	d := s.newDialect(database, ddl)
 	tc := coordinator{story: s}
 	reads := s.options["reads"]
+	require.Contains(t, []string{"", "lock", "unprotected"}, reads)
 	s.source = &exec.Source{Config: exec.Config{
 		ResourceID: "shop", Dialect: d, Coordinator: tc, Optional: capability.Of(tc), Watch: new(poolwatch.Watch),
 		Side: sidepool.New(sideConnection{story: s}, d, sidepool.Options{AsApplication: true}),

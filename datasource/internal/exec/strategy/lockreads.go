@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// By default, a query may return values that another global transaction later rolls
+// An unprotected query may return values that another global transaction later rolls
 // back. Under the setting LockReads, a query takes global locks on the rows that it
 // reads, and keeps them until its global transaction ends. This file runs such
 // queries.
@@ -81,15 +81,11 @@ type LookAhead func(ctx context.Context, s *Step, targets []plan.Target, look fu
 
 // LockReads runs a query under the LockReads setting. It returns the result only once the global transaction holds
 // global locks on all rows that contributed to it. If the database cannot lock all rows while the query reads them, the
-// query is repeated until it finds no new rows.
+// query is repeated until it finds no new rows. selections is the result of PlanSelections.
 //
 // If the statement is a write, LockReads does not run it. It only locks the rows that the queries within the statement
 // read.
-func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Result, error) {
-	selections, err := s.PlanSelections(ctx)
-	if err != nil {
-		return session.Result{}, err
-	}
+func (s *Step) LockReads(ctx context.Context, selections []*Selection, lookAhead LookAhead) (session.Result, error) {
 	if len(selections) == 0 {
 		if plan.Writes(s.Statement) {
 			return session.Result{}, nil

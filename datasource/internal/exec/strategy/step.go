@@ -37,12 +37,14 @@ type Call struct {
 	Fetch session.Fetch
 	// LocksReads is true if the statement reads tables, and LockReads or CommittedReads protects these reads.
 	LocksReads bool
+	// TracksReads is true if the coordinator remembers the values that queries have read. It is set only under
+	// CommittedReads.
+	TracksReads bool
 	// MayRunTwice is true if the program could not notice a second run of the statement's queries. This field and the
 	// following ones are set only if the data source chooses the protection; see config.Source.ChoosesProtection.
 	MayRunTwice bool
-	// TracksReads is true if the coordinator remembers the values that queries have read. ChecksReads is true if this
-	// query relies on that instead of taking locks.
-	TracksReads, ChecksReads bool
+	// ChecksReads is true if this query relies on the coordinator's memory of reads instead of taking locks.
+	ChecksReads bool
 	// Plain is true for a SELECT without locking clauses or side effects.
 	Plain bool
 }
