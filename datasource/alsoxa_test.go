@@ -67,7 +67,7 @@ func openShop(t *testing.T, driver, dsn string) *shop {
 		"INSERT INTO item VALUES (1, 10, 1), (2, 20, 2)",
 		"INSERT INTO other VALUES (1, 10)",
 	} {
-		s.exec(t.Context(), statement)
+		s.execLocally(statement)
 	}
 	return s
 }
@@ -163,7 +163,7 @@ func TestATKeepsOutOfABranchUnderXA(t *testing.T) {
 			require.NoError(s, <-changed)
 			endSecond(true)
 			assert.Equal(s, map[bool]int{false: 11, true: 101}[commit], s.number("SELECT n FROM item WHERE id = 1"))
-			s.exec(s.Context(), "UPDATE item SET n = 10 WHERE id = 1")
+			s.execLocally("UPDATE item SET n = 10 WHERE id = 1")
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestPartitionsUnderXA(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	s.exec(t.Context(), "CREATE TABLE sale (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id)")
 	s.exec(t.Context(), "CREATE TABLE sale_1 PARTITION OF sale FOR VALUES FROM (0) TO (10)")
-	s.exec(t.Context(), "INSERT INTO sale VALUES (1, 10)")
+	s.execLocally("INSERT INTO sale VALUES (1, 10)")
 	for _, c := range [][2]string{{"sale", "sale_1"}, {"sale_1", "sale"}} {
 		first, endFirst := s.begin()
 		s.exec(first, "UPDATE "+c[0]+" SET n = 11")
@@ -328,7 +328,7 @@ func TestScopesUnderXA(t *testing.T) {
 	end(true)
 	assert.Equal(t, 15, s.number("SELECT n FROM item WHERE id = 1"))
 	assert.Equal(t, 21, s.number("SELECT n FROM item WHERE id = 2"))
-	s.exec(datasource.WithXA(t.Context()), "UPDATE item SET n = 16 WHERE id = 1") // outside of a global transaction
+	s.exec(datasource.WithXA(datasource.AllowLocal(t.Context())), "UPDATE item SET n = 16 WHERE id = 1") // outside of a global transaction
 	assert.Equal(t, 16, s.number("SELECT n FROM item WHERE id = 1"))
 }
 

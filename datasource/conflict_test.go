@@ -87,7 +87,7 @@ func TestAConflictWithTheTransactionItself(t *testing.T) {
 		if _, err := db.ExecContext(ctx, take); err != nil {
 			return err
 		}
-		_, err := db.ExecContext(t.Context(), take)
+		_, err := db.ExecContext(datasource.AllowLocal(t.Context()), take)
 		assert.ErrorIs(t, err, rm.ErrLockConflict)
 		return err
 	})

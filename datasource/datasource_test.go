@@ -22,7 +22,8 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// coordinator is a fake coordinator that accepts all resources and branches, and records them.
+// coordinator is a fake coordinator that accepts all resources and branches, and records them. All safeguards are on.
+// Like Seata's coordinator, it does not track reads, so queries lock their rows.
 type coordinator struct {
 	mu        sync.Mutex
 	resources []rm.Resource

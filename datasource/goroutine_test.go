@@ -11,36 +11,50 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// The transaction's function debits an account and returns, while a goroutine has not yet ended the local transaction
-// that credits the other account. Run must wait for that local transaction.
+// The transaction's function debits an account and returns, while the local transaction that credits the other account
+// is still open. Run waits for that local transaction if it was started with tm.Go, and otherwise rolls back.
 func TestRunAwaitsTheCreditOfAGoroutine(t *testing.T) {
 	onShops(t, func(s *shop) {
-		transfer := func(end func(*sql.Tx) error) error {
-			ended := make(chan error, 1)
+		transfer := func(credit func(context.Context) error) error {
 			x := ""
 			err := s.tm.Run(s.Context(), tm.Options{}, func(ctx context.Context) error {
 				x = xid.FromContext(ctx)
 				s.exec(ctx, "UPDATE item SET n = n - 10 WHERE id = 1")
-				credit, err := s.db.BeginTx(ctx, nil)
-				require.NoError(s, err)
-				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) {
-					go func() { ended <- end(credit) }()
-				}})
-				_, err = credit.ExecContext(ctx, "UPDATE other SET n = n + 10")
-				require.NoError(s, err)
-				return nil
+				return credit(ctx)
 			})
-			require.NoError(s, <-ended)
 			_, waitErr := s.tm.Wait(s.Context(), x)
 			require.NoError(s, waitErr)
 			return err
 		}
+		beginCredit := func(ctx context.Context) *sql.Tx {
+			tx, err := s.db.BeginTx(context.WithoutCancel(ctx), nil)
+			require.NoError(s, err)
+			_, err = tx.ExecContext(ctx, "UPDATE other SET n = n + 10")
+			require.NoError(s, err)
+			return tx
+		}
 		balances := func() []int {
 			return []int{s.number("SELECT n FROM item WHERE id = 1"), s.number("SELECT n FROM other")}
 		}
-		require.ErrorContains(s, transfer((*sql.Tx).Rollback), "still running at the commit, and failed: it was rolled back")
+
+		var late *sql.Tx
+		err := transfer(func(ctx context.Context) error {
+			late = beginCredit(ctx)
+			return nil
+		})
+		require.ErrorContains(s, err, "was still running when the function or handler returned")
+		require.Error(s, late.Commit())
 		require.Equal(s, []int{10, 10}, balances())
-		require.NoError(s, transfer((*sql.Tx).Commit))
+
+		require.NoError(s, transfer(func(ctx context.Context) error {
+			tx := beginCredit(ctx)
+			returning := make(chan struct{})
+			defer close(returning)
+			return tm.Go(ctx, func(context.Context) error {
+				<-returning
+				return tx.Commit()
+			})
+		}))
 		require.Equal(s, []int{0, 20}, balances())
 	})
 }

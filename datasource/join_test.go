@@ -23,7 +23,7 @@ func TestTheFirstStatementChoosesTheMode(t *testing.T) {
 			global, end := s.begin()
 			tx, err := s.db.Begin()
 			require.NoError(s, err)
-			_, err = exec(s.Context(), tx)
+			_, err = exec(datasource.AllowLocal(s.Context()), tx)
 			require.NoError(s, err)
 			_, err = exec(datasource.WithXA(global), tx)
 			require.ErrorIs(s, err, datasource.ErrMismatch, "too late to join")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/tm"
@@ -47,32 +48,50 @@ func TestAnOptionalPartWhoseContextEnds(t *testing.T) {
 	}
 }
 
+// insertBeside inserts the missing row 3 in a global transaction, while another global transaction has run the statements
+// in a local transaction that is still open. It returns the result of the insert.
+func (s *shop) insertBeside(statements ...string) error {
+	ctx, end := s.begin()
+	tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	require.NoError(s, err)
+	for _, statement := range statements {
+		_, err = tx.Exec(statement)
+		require.NoError(s, err)
+	}
+	inserted := s.tm.Run(s.Context(), tm.Options{}, s.autocommit("INSERT INTO stock VALUES (3, 1)"))
+	require.NoError(s, tx.Commit())
+	end(false)
+	s.execLocally("DELETE FROM stock WHERE id = 3")
+	return inserted
+}
+
 func TestRowsThatAreNotLockedAreNotReserved(t *testing.T) {
 	onPools(t, datasource.Config{LockWait: time.Second}, byOpen, func(s *shop) {
-		cases := [][]string{
-			{"SELECT n FROM stock WHERE id = 3 FOR UPDATE", takeHot},
-			{takeHot, "SELECT n FROM stock WHERE id = 3 FOR UPDATE"},
-			{"SELECT n FROM stock WHERE id IN (1, 3) FOR UPDATE"},
-			{"UPDATE stock SET n = 0 WHERE id IN (1, 3)"},
-			{takeHot, "DELETE FROM stock WHERE id = 4", "UPDATE stock SET n = 0 WHERE id = 3"},
-		}
+		assert.NoError(s, s.insertBeside("UPDATE stock SET n = 0 WHERE id IN (1, 3)"))
+		assert.NoError(s, s.insertBeside(takeHot, "DELETE FROM stock WHERE id = 4", "UPDATE stock SET n = 0 WHERE id = 3"))
 		if s.driver == "pgx" {
-			cases = append(cases, []string{takeHot, "SAVEPOINT a", "INSERT INTO stock VALUES (3, 0) ON CONFLICT (id) DO UPDATE SET n = 0", "ROLLBACK TO a"})
-		}
-		for i, statements := range cases {
-			ctx, end := s.begin()
-			tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-			require.NoError(s, err)
-			for _, statement := range statements {
-				_, err = tx.Exec(statement)
-				require.NoError(s, err)
-			}
-			assert.NoError(s, s.tm.Run(s.Context(), tm.Options{}, s.autocommit("INSERT INTO stock VALUES (3, 1)")), i)
-			require.NoError(s, tx.Commit())
-			end(false)
-			s.exec(s.Context(), "DELETE FROM stock WHERE id = 3")
+			assert.NoError(s, s.insertBeside(takeHot, "SAVEPOINT a", "INSERT INTO stock VALUES (3, 0) ON CONFLICT (id) DO UPDATE SET n = 0", "ROLLBACK TO a"))
 		}
 	})
+}
+
+// A locking read takes the global lock of each key that it names, so a row that it has not found stays missing.
+func TestALockingReadOfAMissingRow(t *testing.T) {
+	for name, c := range map[string]struct {
+		cfg  datasource.Config
+		want error
+	}{
+		"by default":             {datasource.Config{LockWait: 50 * time.Millisecond}, tm.ErrLockConflict},
+		"without CommittedReads": {datasource.Config{LockWait: time.Second, Without: client.CommittedReads}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onPools(t, c.cfg, byOpen, func(s *shop) {
+				assert.ErrorIs(s, s.insertBeside("SELECT n FROM stock WHERE id = 3 FOR UPDATE", takeHot), c.want)
+				assert.ErrorIs(s, s.insertBeside(takeHot, "SELECT n FROM stock WHERE id = 3 FOR UPDATE"), c.want)
+				assert.ErrorIs(s, s.insertBeside("SELECT n FROM stock WHERE id IN (1, 3) FOR UPDATE"), c.want)
+			})
+		})
+	}
 }
 
 func TestADeadlockInTheDatabaseIsALockConflict(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 // first, and PostgreSQL would merge the two. The global transaction could then not roll the first transaction back.
 func TestALocalTransactionDoesNotBeginWithinAnother(t *testing.T) {
 	onShops(t, func(s *shop) {
-		outside := func(context.Context) context.Context { return s.Context() }
+		outside := func(context.Context) context.Context { return datasource.AllowLocal(s.Context()) }
 		at := func(ctx context.Context) context.Context { return ctx }
 		xa := func(ctx context.Context) context.Context { return datasource.WithXA(ctx) }
 		for name, modes := range map[string][2]func(context.Context) context.Context{

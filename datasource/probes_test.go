@@ -76,6 +76,9 @@ func TestInterruptedProbesFailOpening(t *testing.T) {
 	_, unknownVariable := plain.Exec("SELECT @@no_such_variable")
 	require.Error(t, unknownVariable)
 
+	// Every MySQL server answers the first of these probes, and rejects the second with a syntax error. Any other error
+	// leaves open whether the server is safe.
+	mustAnswer := map[string]bool{"tidb_enable_noop_functions": true, "SHOW VITESS_TARGET": true}
 	for _, probe := range []struct {
 		mode datasource.Mode
 		text string
@@ -109,6 +112,10 @@ func TestInterruptedProbesFailOpening(t *testing.T) {
 				return err
 			}
 			for _, refusal := range []error{unknownVariable, errors.New("the mock does not expect this statement")} {
+				if mustAnswer[probe.text] {
+					require.ErrorIs(t, open(refusal), refusal)
+					continue
+				}
 				require.NoError(t, open(refusal))
 			}
 			for _, transient := range []error{killed, mysql.ErrInvalidConn, context.DeadlineExceeded} {

@@ -94,21 +94,21 @@ func (n *notes) set(settings string) {
 
 // runner is a *sql.DB or a *sql.Tx.
 type runner interface {
-	Exec(string, ...any) (sql.Result, error)
-	QueryRow(string, ...any) *sql.Row
-	Prepare(string) (*sql.Stmt, error)
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+	QueryRowContext(context.Context, string, ...any) *sql.Row
+	PrepareContext(context.Context, string) (*sql.Stmt, error)
 }
 
 func valueOf(t *testing.T, db runner, query string, args ...any) string {
 	t.Helper()
 	var v sql.NullString
-	require.NoError(t, db.QueryRow(query, args...).Scan(&v), query)
+	require.NoError(t, db.QueryRowContext(t.Context(), query, args...).Scan(&v), query)
 	return v.String
 }
 
 // sessionStatus returns the value of a session status counter.
 func sessionStatus(t *testing.T, db runner, name string) (n int) {
-	require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
+	require.NoError(t, db.QueryRowContext(t.Context(), "SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
 	return n
 }
 
@@ -117,18 +117,18 @@ const intrusion = "; INSERT INTO intruder VALUES (1); -- "
 // requireNoIntruder checks that a statement inserts nothing into the table intruder. It runs the statement through
 // Exec, Query and Prepare, inside and outside of a global transaction. The statement itself may fail.
 func (n *notes) requireNoIntruder(query string, args ...any) {
-	for way, run := range map[string]func(runner){
-		"Exec":  func(db runner) { _, _ = db.Exec(query, args...) },
-		"Query": func(db runner) { _ = db.QueryRow(query, args...).Scan() },
-		"Prepare": func(db runner) {
-			if s, err := db.Prepare(query); err == nil {
-				_, _ = s.Exec(args...)
+	for way, run := range map[string]func(context.Context, runner){
+		"Exec":  func(ctx context.Context, db runner) { _, _ = db.ExecContext(ctx, query, args...) },
+		"Query": func(ctx context.Context, db runner) { _ = db.QueryRowContext(ctx, query, args...).Scan() },
+		"Prepare": func(ctx context.Context, db runner) {
+			if s, err := db.PrepareContext(ctx, query); err == nil {
+				_, _ = s.ExecContext(ctx, args...)
 				_ = s.Close()
 			}
 		},
 	} {
-		run(n.db)
-		n.local(func(tx *sql.Tx) { run(tx) })
+		run(datasource.AllowLocal(n.t.Context()), n.db)
+		n.local(func(tx *sql.Tx) { run(n.t.Context(), tx) })
 		require.Equal(n.t, "0", valueOf(n.t, n.plain, "SELECT COUNT(*) FROM intruder"), "%s of %q with %q", way, query, args)
 	}
 }
@@ -173,7 +173,7 @@ func TestAnArgumentNeverBecomesAStatement(t *testing.T) {
 	t.Run("by the DSN", func(t *testing.T) {
 		onNotes(t, "interpolateParams=true&character_set_client=gbk", func(t *testing.T, n *notes) {
 			n.requireNoIntruder(updateNote, "\xbf'"+intrusion)
-			_, err := n.db.Exec("UPDATE note SET title = ? WHERE id = 1", "\xd5\\'; \xd5\\")
+			_, err := n.db.ExecContext(datasource.AllowLocal(t.Context()), "UPDATE note SET title = ? WHERE id = 1", "\xd5\\'; \xd5\\")
 			require.NoError(t, err)
 			assert.Equal(t, "誠'; 誠", valueOf(t, n.plain, "SELECT title FROM note"))
 		})
@@ -221,7 +221,7 @@ func TestATextNeverHoldsASecondStatement(t *testing.T) {
 					for _, opener := range openers {
 						for _, closer := range []string{"", "'", `"`, "`"} {
 							query := fmt.Sprintf(start, opener) + intrusion + closer
-							_, _ = n.db.Exec(query) // most are syntax errors
+							_, _ = n.db.ExecContext(datasource.AllowLocal(t.Context()), query) // most are syntax errors
 							require.Equal(t, "0", valueOf(t, n.plain, "SELECT COUNT(*) FROM intruder"), "SET %s; %q", session, query)
 						}
 					}
@@ -235,20 +235,20 @@ func TestATextNeverHoldsASecondStatement(t *testing.T) {
 // max_prepared_stmt_count=0, and a proxy may not support prepared statements.
 func TestSemicolonsNeedNoPreparedStatement(t *testing.T) {
 	onNotes(t, "interpolateParams=true", func(t *testing.T, n *notes) {
-		check := func(db runner) {
+		check := func(ctx context.Context, db runner) {
 			for literal, want := range map[string]string{`';'`: ";", `'it\'s;'`: "it's;", `"订单\\;" /* ; */`: `订单\;`} {
 				for _, arg := range []string{"", `订单'; \`} {
 					before := sessionStatus(t, db, "Com_stmt_prepare")
-					_, err := db.Exec("UPDATE note SET body = CONCAT("+literal+", ?) WHERE id = 1", arg)
+					_, err := db.ExecContext(ctx, "UPDATE note SET body = CONCAT("+literal+", ?) WHERE id = 1", arg)
 					require.NoError(t, err)
 					assert.Equal(t, want+arg, valueOf(t, db, "SELECT body FROM note WHERE body <> "+literal+" OR id = 1; -- ;"))
 					assert.Equal(t, before, sessionStatus(t, db, "Com_stmt_prepare"), "%s with %q", literal, arg)
 				}
 			}
 		}
-		check(n.db)
+		check(datasource.AllowLocal(t.Context()), n.db)
 		if n.mode == datasource.XA {
-			n.local(func(tx *sql.Tx) { check(tx) })
+			n.local(func(tx *sql.Tx) { check(t.Context(), tx) })
 		}
 	})
 }

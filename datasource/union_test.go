@@ -32,7 +32,7 @@ func TestUnionInASubquery(t *testing.T) {
 			defer db.Close()
 			outside := func(statements ...string) {
 				for _, statement := range statements {
-					_, err := db.Exec(statement)
+					_, err := db.ExecContext(datasource.AllowLocal(t.Context()), statement)
 					require.NoError(t, err)
 				}
 			}

@@ -1,20 +1,24 @@
 package at_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator is a fake in-memory coordinator that tracks resources, branches and locks.
+// coordinator is a fake in-memory coordinator that tracks resources, branches and locks. All safeguards are on.
+// Like Qiao's coordinator, it checks queries, so that they take no locks.
 type coordinator struct {
 	t testing.TB
 
@@ -28,6 +32,8 @@ type coordinator struct {
 	failFast  bool
 	nextXID   int64
 	nextID    int64
+	// releasedAt is when a transaction last released its locks. All rows count as clean since then.
+	releasedAt time.Time
 	// registering is called before each registration, outside of mu.
 	registering func(context.Context, rm.Registration) error
 	// registered is called after each registration.
@@ -109,6 +115,21 @@ func (c *coordinator) CheckLocks(ctx context.Context, xid string, _ protocol.Bra
 	return c.conflict(xid, resourceID, lockKey)
 }
 
+func (c *coordinator) TracksReads(context.Context) (bool, error) { return true, nil }
+
+// CheckRead reports whether another transaction holds a row that a query has read.
+func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, _ ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	decided := ext.Decided{Cursor: 1, CleanFor: min(time.Since(c.releasedAt), time.Hour)}
+	return decided, ext.ReadChecked{Remembered: true}, cmp.Or(ctx.Err(), c.conflict(xid, resourceID, lockKey))
+}
+
+// CheckWrites accepts every write. The tests of lost updates use a real coordinator.
+func (c *coordinator) CheckWrites(context.Context, string, string, ext.CheckWrites) (*ext.StaleWrite, error) {
+	return nil, nil
+}
+
 func (c *coordinator) conflict(xid, resourceID, lockKey string) error {
 	for _, key := range split(resourceID, lockKey) {
 		if holder := c.locks[key]; holder != "" && holder != xid {
@@ -149,6 +170,7 @@ func (c *coordinator) hold(xid, resourceID, lockKey string) {
 func (c *coordinator) release(xid string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.releasedAt = time.Now()
 	for key, holder := range c.locks {
 		if holder == xid {
 			delete(c.locks, key)

@@ -28,9 +28,9 @@ func (e *env) tracked() (context.Context, *inflight.Scope) {
 // seal seals the scope, and returns the error of a tracked write that has failed. No write may be running.
 func (e *env) seal(group *inflight.Scope) error {
 	e.t.Helper()
-	failures, err := group.Seal(e.t.Context(), time.Now())
+	failure, err := group.Seal(e.t.Context(), time.Now())
 	require.NoError(e.t, err)
-	return failures.Write
+	return failure
 }
 
 func TestWritesAreReportedToTheCommit(t *testing.T) {

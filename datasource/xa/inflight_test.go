@@ -37,23 +37,38 @@ func (d decider) Rollback(_ context.Context, x string) (protocol.GlobalStatus, e
 	return protocol.StatusRollbacked, nil
 }
 
-// The transaction's function debits an account and returns, while a goroutine's local transaction with the credit is
-// still open. Either both changes commit, or neither does.
+// The transaction's function debits an account and returns, while a local transaction with the credit is still open.
+// Both changes commit if that local transaction is ended with tm.Go. Otherwise neither does.
 func TestRunAwaitsABranch(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, e *env) {
-		transfer := func(end func(*sql.Tx) error) error {
+		transfer := func(handOver func(context.Context, *sql.Tx) error) error {
 			return tm.New(decider{e: e}).Run(t.Context(), tm.Options{Name: "transfer"}, func(ctx context.Context) error {
 				e.change(ctx, 1, -10)
-				tx, err := e.db.BeginTx(ctx, nil)
+				tx, err := e.db.BeginTx(context.WithoutCancel(ctx), nil)
 				require.NoError(t, err)
 				_, err = tx.ExecContext(ctx, credit)
-				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { go end(tx) }})
-				return err
+				require.NoError(t, err)
+				return handOver(ctx, tx)
 			})
 		}
-		require.ErrorContains(t, transfer((*sql.Tx).Rollback), "an XA branch on")
+
+		var late *sql.Tx
+		err := transfer(func(_ context.Context, tx *sql.Tx) error {
+			late = tx
+			return nil
+		})
+		require.ErrorContains(t, err, "an XA branch on")
+		require.Error(t, late.Commit())
 		assert.Equal(t, "100 100 100", e.balances())
-		require.NoError(t, transfer((*sql.Tx).Commit))
+
+		require.NoError(t, transfer(func(ctx context.Context, tx *sql.Tx) error {
+			returning := make(chan struct{})
+			defer close(returning)
+			return tm.Go(ctx, func(context.Context) error {
+				<-returning
+				return tx.Commit()
+			})
+		}))
 		assert.Equal(t, "90 110 100", e.balances())
 	})
 }

@@ -28,14 +28,14 @@ const (
 
 func TestDebitsShareTheRow(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
-		// The debit of 2 finds too little stock. It waits for the pending debits until LockWait has passed.
+		// The debit of 2 finds too little stock. It waits for the pending debits, and fails when LockWait has passed.
 		s.cfg.LockWait = time.Millisecond
 		s.open(s.client.RM())
 		a := s.begin().exec(debit, 4, 4)
 		b := s.begin().inTx(stamped, stamped)
 		c := s.begin().exec(debit, 3, 3)
 		require.True(s, a.debited())
-		s.begin().exec(debit, 2, 2).commit()
+		require.True(s, s.conflicts(debit, 2, 2))
 		require.Equal(s, "1", s.stock("n"), "pending debits count")
 		a.rollback()
 		c.commit()
@@ -71,7 +71,7 @@ func TestDebitsAndOtherAccessExcludeEachOther(t *testing.T) {
 			refused(s.begin(), statement)
 		}
 		refused(s.begin().exec(stamped), credit)
-		_, err := s.db.ExecContext(datasource.WithGlobalLocks(s.Context()), credit)
+		_, err := s.db.ExecContext(datasource.WithGlobalLocks(datasource.AllowLocal(s.Context())), credit)
 		require.ErrorIs(s, err, tm.ErrLockConflict)
 		pending.exec(credit)
 		refused(s.begin(), stamped)
@@ -115,7 +115,7 @@ func TestALockingReadEndsTheSharingOfItsRow(t *testing.T) {
 		check(s.begin().exec(stamped).exec(read), false)
 		check(s.begin().exec(stamped).inTx(read, "UPDATE stock SET n = 0 WHERE id = 2"), false)
 		check(s.begin().inTx(other, stamped), true)
-		check(s.begin().exec("UPDATE stock SET n = n - 1 WHERE id = 2").inTx(read), true)
+		check(s.begin().exec("UPDATE stock SET n = n - 1 WHERE id = 2").inTx(read), false) // the read keeps its global lock
 	})
 }
 

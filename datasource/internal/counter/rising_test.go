@@ -32,10 +32,10 @@ func (s *shop) declare(counters string) {
 }
 
 // conflicts reports whether the statement fails with a lock conflict when a new order runs it.
-func (s *shop) conflicts(statement string) bool {
+func (s *shop) conflicts(statement string, args ...any) bool {
 	o := s.begin()
 	defer o.rollback()
-	_, err := s.db.ExecContext(o.ctx, statement)
+	_, err := s.db.ExecContext(o.ctx, s.bind(statement), args...)
 	if err != nil {
 		require.ErrorIs(s, err, tm.ErrLockConflict)
 	}
@@ -67,7 +67,7 @@ func TestTalliesShareTheRowWithDebits(t *testing.T) {
 		const quota = "UPDATE stock SET m = m + ? WHERE id = 1 AND m + ? <= 15"
 		a := s.begin().exec(quota, 2, 2)
 		b := s.begin().exec(quota, 1, 1)
-		s.begin().exec(quota, 2, 2).commit()
+		require.True(s, s.conflicts(quota, 2, 2), "its answer depends on the pending increments")
 		require.Equal(s, "14", s.stock("m"), "pending increments count")
 		a.rollback()
 		b.commit()
