@@ -233,7 +233,7 @@ bench: build ## measure the server's speed with 1, 64 and 256 callers, compared 
 orders: build ## benchmark an application that places orders, in every mode, on temporary databases; DATABASES='MariaDB|MySQL' selects the databases, ORDERS='--workload tpcc --duration 10s' passes options
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./cmd/qiao/appbench -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args -- $(ORDERS)
 
-reads: build ## benchmark a GORM shop's reads as plain SQL, under AT with each preset, and under XA; DATABASES=MariaDB selects the databases, READS='--workload shop --mode at,preset2' passes options, READS=--help lists them
+reads: build ## benchmark a GORM shop's reads as plain SQL, under AT with each way to read, and under XA; DATABASES=MariaDB selects the databases, READS='--workload shop --mode at,repeatable' passes options, READS=--help lists them
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C samples/orms/internal/readshop test -run '^$$' -bench 'Reads/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(READS)
 
 coexist: ## measure how long backups and migrations wait while services use plain SQL, AT or XA; DATABASES=MariaDB selects the databases

@@ -15,7 +15,7 @@ import (
 //
 // There are four kinds of read. A plain read is an ordinary SELECT. A locked read
 // is a SELECT FOR UPDATE. A kept read is a locked read whose row stays locked until
-// the reader's global transaction ends. A checked read is an ordinary SELECT under preset 2.
+// the reader's global transaction ends. A checked read is an ordinary SELECT under the default settings.
 
 // Check returns every anomaly in h. It assumes that global transactions lock the rows they change until they end, and
 // checks these properties:

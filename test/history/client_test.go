@@ -43,10 +43,11 @@ type database struct{ Name, Driver, DSN string }
 
 // session holds a client's connections to the coordinator and to the databases.
 type session struct {
-	client      *client.Client
-	databases   []database
-	handles     []*sql.DB
-	isolation   datasource.Isolation
+	client    *client.Client
+	databases []database
+	handles   []*sql.DB
+	isolation datasource.Isolation
+	// checksReads makes a plain read select two lists, and records it as a CheckedRead.
 	checksReads bool
 }
 
@@ -191,7 +192,7 @@ type work struct {
 	began    int64
 	// locksReads is true if every read keeps its row locked, even without FOR UPDATE or a change.
 	locksReads bool
-	// checksReads is true if preset 2 protects plain reads.
+	// checksReads is true if plain reads are checked with the coordinator, as they are by default.
 	checksReads bool
 }
 

@@ -44,14 +44,15 @@ var phenomena = []struct{ name, what, steps string }{
 
 // readers lists the ways of reading a row. Each is a column of the generated table.
 var readers = []struct {
-	name      string
-	kind      actionKind
-	isolation datasource.Isolation
+	name   string
+	kind   actionKind
+	config datasource.Config
 }{
-	{"`SELECT`", reads, datasource.LockWrites},
-	{"`SELECT … FOR UPDATE`", locks, datasource.LockWrites},
-	{"the same, and an `UPDATE` of the row in the same local transaction", keeps, datasource.LockWrites},
-	{"any `SELECT` under `LockReads`", reads, datasource.LockReads},
+	{"`SELECT`", reads, datasource.Config{}},
+	{"`SELECT … FOR UPDATE`", locks, datasource.Config{}},
+	{"the same, and an `UPDATE` of the row in the same local transaction", keeps, datasource.Config{}},
+	{"any `SELECT` under `LockReads`", reads, datasource.Config{Isolation: datasource.LockReads}},
+	{"`SELECT` with `Without: client.CommittedReads`", reads, datasource.Config{Without: client.CommittedReads}},
 }
 
 // The documentation's table of the phenomena that can occur between global transactions must match the actual behavior,
@@ -72,7 +73,7 @@ func TestDocumentShowsTheIsolation(t *testing.T) {
 	for _, databases := range stages {
 		for j, reader := range readers {
 			t.Run(fmt.Sprint(databases[0].Name, " column ", j), func(t *testing.T) {
-				s := newStage(t, servertest.Start(t), databases, reader.isolation)
+				s := newStage(t, servertest.Start(t), databases, reader.config)
 				for i, p := range phenomena {
 					cell := "prevented"
 					if found := s.play(p.steps, reader.kind); len(found) > 0 {
@@ -112,23 +113,23 @@ type stage struct {
 	number int64
 }
 
-func newStage(t *testing.T, address string, databases []database, isolation datasource.Isolation) *stage {
+func newStage(t *testing.T, address string, databases []database, config datasource.Config) *stage {
 	t.Helper()
 	newRun(t, 0, 2*len(phenomena)*listsChange, databases...)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "stage-" + databases[0].Name})
 	require.NoError(t, err)
-	s := &stage{t: t, session: &session{client: c, databases: databases, isolation: isolation}}
+	s := &stage{t: t, session: &session{client: c, databases: databases, isolation: config.Isolation}}
 	t.Cleanup(func() {
 		require.NoError(t, c.Close(context.Background()))
 		for _, handle := range s.handles {
 			require.NoError(t, handle.Close())
 		}
 	})
+	// Do not wait for locks, because the holder's next step runs only after this statement has returned.
+	config.LockWait, config.HoldWait, config.BusyWait = time.Nanosecond, time.Nanosecond, patience
 	for _, d := range databases {
-		// Do not wait for locks, because the holder's next step runs only after this statement has returned.
-		handle, err := datasource.Open(t.Context(), c.RM(), datasource.Config{
-			Driver: d.Driver, DSN: d.DSN, LockWait: time.Nanosecond, HoldWait: time.Nanosecond, BusyWait: patience, Isolation: isolation,
-		})
+		config.Driver, config.DSN = d.Driver, d.DSN
+		handle, err := datasource.Open(t.Context(), c.RM(), config)
 		require.NoError(t, err)
 		s.handles = append(s.handles, handle)
 	}
@@ -238,7 +239,7 @@ func rolledBack(transactions []Transaction, number int64) bool {
 func TestALockedReadDoesNotFindADeletedRow(t *testing.T) {
 	t.Parallel()
 	databases := []database{sqlite(t, "SQLite"), {"MariaDB", "mysql", testenv.MariaDB(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)}}
-	s := newStage(t, servertest.Start(t), databases, datasource.LockWrites)
+	s := newStage(t, servertest.Start(t), databases, datasource.Config{})
 	for i, d := range databases {
 		w := work{database: d, querier: s.handles[i]}
 		run := func(name string, fn func(ctx context.Context) error) error {

@@ -65,7 +65,7 @@ const (
 	// transaction has ended. That is the case under datasource.LockReads, or if the same local transaction also changed
 	// the row.
 	KeptRead
-	// CheckedRead is an ordinary SELECT under preset 2. It returns only committed data, and all of a transaction's
+	// CheckedRead is an ordinary SELECT under the default settings. It returns only committed data, and all of a transaction's
 	// changes to its rows or none.
 	CheckedRead
 )

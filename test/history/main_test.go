@@ -84,11 +84,11 @@ func TestHistory(t *testing.T) {
 	require.Empty(t, r.end())
 }
 
-func TestHistoryUnderPreset2(t *testing.T) {
+// Without faults, and with every read checked, a history has enough transactions to show a fractured read.
+func TestHistoryOfCheckedReads(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	r := newRun(t, *seed, 250, database{"MariaDB", "mysql", testenv.MariaDB(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
-	r.preset = 2
 	r.coordinators = []string{servertest.Start(t)}
 	r.start(1, 6)
 	r.work()
@@ -134,7 +134,6 @@ func testLong(t *testing.T) {
 			kind := kinds[int(round)%len(kinds)]
 			t.Log("coordinators: ", kind.name)
 			r.coordinate(kind.start(t)...)
-			r.preset = 2
 			r.start(3, 4)
 			for name, server := range map[string]*testenv.Server{"MariaDB": maria, "PostgreSQL": postgres} {
 				r.strikes["kill "+name] = func() {

@@ -50,8 +50,6 @@ type run struct {
 	// strikes holds the faults that can be injected, by name.
 	strikes map[string]func()
 	entries map[int64]entry
-	// preset is the preset of the processes that run the current code without LockReads.
-	preset int
 }
 
 // process represents one process of the application, across its restarts.
@@ -176,9 +174,6 @@ func (r *run) start(processes, clients int) {
 			p.service.Isolation = datasource.LockReads
 		}
 		p.service.Rising = i == 0
-		if i%2 == 0 {
-			p.service.Preset = r.preset
-		}
 		p.Address = testenv.FreeAddress(r.t)
 		p.service.Listen = p.Address
 		r.t.Cleanup(func() {

@@ -38,8 +38,6 @@ type service struct {
 	// Lockless makes the process hide its row locks from the coordinator.
 	Lockless  bool
 	Isolation datasource.Isolation
-	// Preset is the number of the preset, 0 or 2.
-	Preset int
 	// Rising makes the process declare that balances go up, unlike the other processes.
 	Rising bool
 }
@@ -67,7 +65,7 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 	if _, err := log.WriteString("\n"); err != nil { // ends a partial line, if the previous process was killed while writing it
 		return err
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: s.Coordinators, ApplicationID: "history", Preset: s.Preset})
+	c, err := client.Open(ctx, client.Config{Addresses: s.Coordinators, ApplicationID: "history"})
 	if err != nil {
 		return err
 	}
@@ -76,7 +74,7 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 	if s.Lockless {
 		coordinator = lockless{coordinator}
 	}
-	clients := session{client: c, databases: s.Databases, isolation: s.Isolation, checksReads: s.Preset == 2}
+	clients := session{client: c, databases: s.Databases, isolation: s.Isolation, checksReads: s.Isolation != datasource.LockReads}
 	counters := "account.balance"
 	if s.Rising {
 		counters += " up"
@@ -116,7 +114,7 @@ func (s service) work(ctx context.Context, clients *session, log io.Writer) erro
 		all.Go(func() {
 			p := planner{
 				random:    rand.New(rand.NewPCG(s.Seed, uint64(s.Life*s.Clients+i))),
-				databases: len(s.Databases), rising: s.Rising, pairs: s.Preset == 2, next: int64((s.Life*s.Clients + i) * maxTransactions),
+				databases: len(s.Databases), rising: s.Rising, pairs: clients.checksReads, next: int64((s.Life*s.Clients + i) * maxTransactions),
 			}
 			for committed.Load() < int64(s.Commits) && failures[i] == nil {
 				if begun.Add(1) > maxTransactions {

@@ -27,7 +27,7 @@ func rivalsOnPostgreSQL(t *testing.T, node string, cfg datasource.Config) *rival
 
 func (r *rivals) execAll(statements ...string) {
 	for _, statement := range statements {
-		_, err := r.db.Exec(statement)
+		_, err := r.plain.Exec(statement)
 		require.NoError(r, err, statement)
 	}
 }

@@ -65,9 +65,9 @@ type rivals struct {
 	*testing.T
 	*pollWatcher
 	testDatabase
-	node    string
-	manager *tm.Manager
-	db      *sql.DB
+	node      string
+	manager   *tm.Manager
+	db, plain *sql.DB
 }
 
 func openRivals(t *testing.T, p testDatabase, node string, cfg datasource.Config) *rivals {
@@ -75,6 +75,7 @@ func openRivals(t *testing.T, p testDatabase, node string, cfg datasource.Config
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{node}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	r := &rivals{T: t, pollWatcher: &pollWatcher{Coordinator: c.RM(), polls: make(chan string)}, testDatabase: p, node: node, manager: c.TM()}
+	r.plain = p.openPlain(t)
 	cfg.Driver, cfg.DSN = p.driver, p.dsn
 	r.db, err = datasource.Open(t.Context(), r.pollWatcher, cfg)
 	require.NoError(t, err)
@@ -205,7 +206,7 @@ func TestAClaimWaitsOnASharedStore(t *testing.T) {
 
 func TestAClaimByADateWaits(t *testing.T) {
 	withRivals(t, datasource.Config{}, func(r *rivals) {
-		_, err := r.db.Exec("CREATE TABLE visit (id INT PRIMARY KEY, visitor INT NOT NULL, day DATE NOT NULL, UNIQUE (visitor, day))")
+		_, err := r.plain.Exec("CREATE TABLE visit (id INT PRIMARY KEY, visitor INT NOT NULL, day DATE NOT NULL, UNIQUE (visitor, day))")
 		require.NoError(r, err)
 		day := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 		for _, statements := range [][2]string{
@@ -248,10 +249,10 @@ func TestEachWayToNameARowWaits(t *testing.T) {
 
 func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
 	withRivals(t, datasource.Config{GlobalLocks: true}, func(r *rivals) {
-		_, err := r.db.Exec("CREATE VIEW offer AS SELECT id AS number, sold FROM item")
+		_, err := r.plain.Exec("CREATE VIEW offer AS SELECT id AS number, sold FROM item")
 		require.NoError(r, err)
 		holder := r.begin()
-		local := rival{ctx: r.Context(), r: r}
+		local := rival{ctx: datasource.AllowLocal(r.Context()), r: r}
 		require.EqualValues(r, 1, holder.count(takeTea))
 		statement := "UPDATE offer SET sold = 1 WHERE number = 1 AND sold = 0"
 		if r.driver == "sqlite" { // SQLite's views are not updatable
@@ -341,9 +342,9 @@ func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
 // AT uses a different query to find the rows of a long IN list than to find the rows of a short list.
 func TestAMissInALongListWaits(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: patience}, func(r *rivals) {
-		_, err := r.db.Exec("CREATE TABLE coupon (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, shop INT, price DECIMAL(6, 2), used INT, UNIQUE (shop, price))")
+		_, err := r.plain.Exec("CREATE TABLE coupon (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, shop INT, price DECIMAL(6, 2), used INT, UNIQUE (shop, price))")
 		require.NoError(r, err)
-		_, err = r.db.Exec("INSERT INTO coupon VALUES (1, 'c7', 1, 7.5, 0), (2, '券8', 1, 8.5, 0)")
+		_, err = r.plain.Exec("INSERT INTO coupon VALUES (1, 'c7', 1, 7.5, 0), (2, '券8', 1, 8.5, 0)")
 		require.NoError(r, err)
 		list := func(format string) string {
 			values := make([]string, 400)

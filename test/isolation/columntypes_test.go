@@ -38,7 +38,7 @@ var typedValues = map[string][][3]string{
 
 // A query and a write read their rows in different ways. If they disagreed about a column's value, the write would be
 // refused on every retry.
-func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
+func TestTheOverwriteCheckComparesValuesOfEveryType(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		var columns, values, assignments []string
 		for i, c := range typedValues[b.driver] {
@@ -46,8 +46,8 @@ func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
 			values = append(values, c[1])
 			assignments = append(assignments, fmt.Sprintf("c%d = %s", i, c[1]))
 		}
-		run(t.Context(), t, b.usual, "CREATE TABLE typed (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
-		run(t.Context(), t, b.usual, "INSERT INTO typed VALUES (1, "+strings.Join(values, ", ")+")")
+		run(t.Context(), t, b.plain, "CREATE TABLE typed (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
+		run(t.Context(), t, b.plain, "INSERT INTO typed VALUES (1, "+strings.Join(values, ", ")+")")
 		save := "UPDATE typed SET " + strings.Join(assignments, ", ") + " WHERE id "
 		writers := b.waysToWrite(t)
 		separator := "?"
@@ -55,11 +55,11 @@ func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
 			separator = "&"
 		}
 		b.dsn += separator + map[string]string{"mysql": "parseTime=true&time_zone=%27%2B08:00%27", "pgx": "timezone=Asia/Shanghai&extra_float_digits=0"}[b.driver]
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		var pool *qiaopgx.Pool
 		if b.driver == "pgx" {
 			var err error
-			pool, err = qiaopgx.Open(t.Context(), numberedRM(t, b.nodes[0], 2), datasource.Config{DSN: b.dsn})
+			pool, err = qiaopgx.Open(t.Context(), newRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 			require.NoError(t, err)
 			defer pool.Close()
 		}
@@ -80,7 +80,7 @@ func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
 		for i, c := range typedValues[b.driver] {
 			ctx, end := b.begin(t)
 			run(ctx, t, b.db, "SELECT * FROM typed")
-			run(t.Context(), t, b.usual, fmt.Sprintf("UPDATE typed SET c%d = %s", i, c[2]))
+			run(t.Context(), t, b.plain, fmt.Sprintf("UPDATE typed SET c%d = %s", i, c[2]))
 			assert.ErrorContains(t, writers["autocommit"](ctx, save+"= 1"), fmt.Sprintf("column c%d ", i), c[0])
 			end()
 		}

@@ -20,12 +20,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// These tests are about the values that a query returns under preset 2. The writes that follow a query are tested in
+// These tests are about the values that a query returns by default. The writes that follow a query are tested in
 // overwrites_test.go.
 
-func (b *bank) usePreset2(t *testing.T) *warnings { return b.useNumbered(t, 2, datasource.Config{}) }
-
-// hold runs statements in a transaction without a preset, and leaves it undecided.
+// hold runs statements in a new transaction, and leaves it undecided.
 func (b *bank) hold(t *testing.T, statements ...string) *tm.Tx {
 	tx, err := b.tm.Begin(t.Context(), tm.Options{Timeout: patience})
 	require.NoError(t, err)
@@ -35,18 +33,16 @@ func (b *bank) hold(t *testing.T, statements ...string) *tm.Tx {
 	return tx
 }
 
-func TestPreset2GivesThePlainResultWithoutLocks(t *testing.T) {
+func TestAQueryGivesThePlainResultWithoutLocks(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		b.createFunctions(t)
 		for _, q := range queries {
 			if q.drivers != "" && !strings.Contains(q.drivers, b.driver) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
-			ctx, end := b.begin(t)
-			want := resultOf(b.usual.QueryContext(ctx, text, args...))
-			end()
+			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
 			var locks string
 			if strings.Contains(text, " FOR ") || strings.Contains(text, " LOCK ") {
 				locks = q.locks
@@ -78,9 +74,9 @@ var undecidedReads = [][3]string{
 	{insertAccount, "SELECT n FROM account WHERE owner = 2", "300"},
 }
 
-func TestPreset2ReturnsNoValueThatIsRolledBack(t *testing.T) {
+func TestAQueryReturnsNoValueThatIsRolledBack(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		for _, c := range undecidedReads {
 			for way, query := range b.writableWays(t, c[1]) {
 				holder := b.hold(t, c[0])
@@ -104,11 +100,11 @@ func TestPreset2ReturnsNoValueThatIsRolledBack(t *testing.T) {
 
 // The local transaction's snapshot still contains a dirty value, although the global transaction that wrote it ended
 // long before the query.
-func TestPreset2LeavesADirtySnapshot(t *testing.T) {
+func TestAQueryLeavesADirtySnapshot(t *testing.T) {
 	for _, s := range servers[1:3] {
 		t.Run(s.name, func(t *testing.T) {
 			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-			b.usePreset2(t)
+			b.useDefaults(t)
 			for _, c := range []struct{ earlier, query, want, locks string }{
 				{"INSERT INTO pg_fees VALUES (2)", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 200", ""},
 				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id = 1", "100", ""},
@@ -137,12 +133,12 @@ func TestPreset2LeavesADirtySnapshot(t *testing.T) {
 }
 
 // A locking read would take gap locks here, and two transactions that did so would deadlock.
-func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
+func TestAQueryListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 	const insert = "INSERT INTO account VALUES (6, 6, 2, 7, 0)"
 	for _, s := range servers[1:3] {
 		t.Run(s.name, func(t *testing.T) {
 			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-			w := b.usePreset2(t)
+			w := b.useDefaults(t)
 			for _, c := range []struct {
 				undone, query string
 				args          []any
@@ -172,9 +168,9 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 
 // Row 8 has an undo record in the snapshot and no longer exists, just like row 6, which was rolled back. But the insert
 // of row 8 was committed, so the query must return it.
-func TestPreset2KeepsACommittedInsertInItsSnapshot(t *testing.T) {
+func TestAQueryKeepsACommittedInsertInItsSnapshot(t *testing.T) {
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	b.usePreset2(t)
+	b.useDefaults(t)
 	undone := b.hold(t, "INSERT INTO account VALUES (6, 6, 2, 7, 0)")
 	committed := b.hold(t, "INSERT INTO account VALUES (8, 8, 2, 80, 0)")
 	ctx, end := b.begin(t)
@@ -185,14 +181,14 @@ func TestPreset2KeepsACommittedInsertInItsSnapshot(t *testing.T) {
 	run(ctx, t, tx, "SELECT * FROM owner")
 	require.NoError(t, undone.Rollback(t.Context()))
 	require.NoError(t, committed.Commit(t.Context()))
-	run(t.Context(), t, b.usual, "DELETE FROM account WHERE id = 8")
+	run(t.Context(), t, b.plain, "DELETE FROM account WHERE id = 8")
 	run(ctx, t, tx, "INSERT INTO account VALUES (7, 7, 2, 1, 0)")
 	assert.Equal(t, "300 1 80", resultOf(tx.QueryContext(ctx, "SELECT n FROM account WHERE owner = 2 ORDER BY id")))
 }
 
-func TestPreset2ChecksTheRowsAroundACorrelatedSubquery(t *testing.T) {
+func TestAQueryChecksTheRowsAroundACorrelatedSubquery(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		run(ctx, t, b.db, "SELECT n FROM account a WHERE id = 1 AND EXISTS (SELECT 1 FROM owner o WHERE o.id = a.owner)")
@@ -202,12 +198,12 @@ func TestPreset2ChecksTheRowsAroundACorrelatedSubquery(t *testing.T) {
 	})
 }
 
-func TestPreset2ReadersBlockNobody(t *testing.T) {
+func TestReadersBlockNobody(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		locking, end := b.begin(t)
 		run(locking, t, b.db, "SELECT * FROM owner") // b.db still uses LockReads here
 		defer end()
-		w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
+		w := b.use(t, datasource.Config{LockWait: time.Millisecond})
 		for id := range 2 {
 			ctx, end := b.begin(t)
 			defer end()
@@ -226,9 +222,9 @@ func TestPreset2ReadersBlockNobody(t *testing.T) {
 	})
 }
 
-func TestPreset2EndsACycleOfReaders(t *testing.T) {
+func TestACycleOfReadersEndsAsADeadlock(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		one, endOne := b.begin(t)
 		defer endOne()
 		other, endOther := b.begin(t)
@@ -247,7 +243,7 @@ func TestPreset2EndsACycleOfReaders(t *testing.T) {
 
 func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	b.usePreset2(t)
+	b.useDefaults(t)
 	const load = "SELECT n FROM account WHERE id = 1"
 	for _, closesCycle := range []string{"SELECT n FROM account WHERE id = 2", "UPDATE account SET n = n + 1 WHERE id = 2"} {
 		for range 3 { // repeated so that AT learns to queue the query for its row
@@ -273,11 +269,11 @@ func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
 	}
 }
 
-func TestPreset2NeedsOnlyThePrivilegeToSelect(t *testing.T) {
+func TestAQueryNeedsOnlyThePrivilegeToSelect(t *testing.T) {
 	_, dsn := testenv.OwnPostgreSQL(t)
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", dsn}, servertest.Start(t))
-	w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
-	run(t.Context(), t, b.usual, "CREATE ROLE viewer; GRANT SELECT ON account TO viewer")
+	w := b.use(t, datasource.Config{LockWait: time.Millisecond})
+	run(t.Context(), t, b.plain, "CREATE ROLE viewer; GRANT SELECT ON account TO viewer")
 	defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
 	ctx, end := b.begin(t)
 	defer end()
@@ -287,29 +283,29 @@ func TestPreset2NeedsOnlyThePrivilegeToSelect(t *testing.T) {
 	assert.Empty(t, w.take())
 }
 
-func TestPreset2ChecksAListOnlyWhileItIsShort(t *testing.T) {
+func TestAListIsCheckedOnlyWhileItIsShort(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "WITH RECURSIVE g(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM g WHERE n < 600) INSERT INTO pg_fees SELECT n FROM g")
-	w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
+	run(t.Context(), t, b.plain, "WITH RECURSIVE g(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM g WHERE n < 600) INSERT INTO pg_fees SELECT n FROM g")
+	w := b.use(t, datasource.Config{LockWait: time.Millisecond})
 	defer b.hold(t, "INSERT INTO pg_fees VALUES (0)").Rollback(t.Context())
 	ctx, end := b.begin(t)
 	defer end()
 	for query, limit := range map[string]int{"SELECT id FROM pg_fees WHERE id < ?": 500, "SELECT MAX(id) FROM pg_fees WHERE id < ?": 100} {
 		for range 2 {
-			assert.Equal(t, resultOf(b.usual.QueryContext(ctx, query, limit+1)), resultOf(b.db.QueryContext(ctx, query, limit+1)))
+			assert.Equal(t, resultOf(b.plain.QueryContext(ctx, query, limit+1)), resultOf(b.db.QueryContext(ctx, query, limit+1)))
 		}
 		assert.Len(t, w.take(), 1)
 		assert.Contains(t, resultOf(b.db.QueryContext(ctx, query, limit)), "row pg_fees:0")
 	}
 }
 
-func TestPreset2StaysOnAfterAColumnIsDropped(t *testing.T) {
+func TestQueriesStayCheckedAfterAColumnIsDropped(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
+		w := b.use(t, datasource.Config{LockWait: time.Millisecond})
 		ctx, end := b.begin(t)
 		defer end()
 		run(ctx, t, b.db, "SELECT * FROM account WHERE id = 1")
-		run(t.Context(), t, b.usual, "ALTER TABLE account DROP COLUMN version")
+		run(t.Context(), t, b.plain, "ALTER TABLE account DROP COLUMN version")
 		defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
 		assert.ErrorIs(t, autocommit("SELECT * FROM account WHERE id = 1")(ctx, b.db), rm.ErrLockConflict)
 		assert.Empty(t, w.take())
@@ -318,28 +314,29 @@ func TestPreset2StaysOnAfterAColumnIsDropped(t *testing.T) {
 
 func TestWordsInAQueryDoNotChangeItsProtection(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, `CREATE FUNCTION grand_total(x INT) RETURNS INT IMMUTABLE LANGUAGE sql AS 'SELECT x';
+	run(t.Context(), t, b.plain, `CREATE FUNCTION grand_total(x INT) RETURNS INT IMMUTABLE LANGUAGE sql AS 'SELECT x';
 		CREATE FUNCTION lock_fee(x INT) RETURNS INT STABLE LANGUAGE sql AS 'SELECT x';
 		CREATE SEQUENCE s; CREATE FUNCTION next_block() RETURNS BIGINT LANGUAGE sql AS $$SELECT nextval('s')$$`)
 	defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
-	for preset := 1; preset <= 2; preset++ {
-		b.useNumbered(t, preset, datasource.Config{LockWait: time.Millisecond})
+	for name, use := range protections {
+		run(t.Context(), t, b.plain, "ALTER SEQUENCE s RESTART")
+		use(b, t, datasource.Config{LockWait: time.Millisecond})
 		ctx, end := b.begin(t)
 		for _, list := range []string{"n, 'skip locked'", "n /* SKIP LOCKED */", `n AS "skip locked"`, "grand_total(n)", "lock_fee(n)", "n, clock_timestamp()"} {
 			tx, err := b.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, "SELECT "+list+" FROM account WHERE id = 1")
-			assert.ErrorIs(t, err, rm.ErrLockConflict, "preset %d: %s", preset, list)
+			assert.ErrorIs(t, err, rm.ErrLockConflict, "%s: %s", name, list)
 			require.NoError(t, tx.Rollback())
 		}
-		assert.Equal(t, fmt.Sprint(preset), resultOf(b.db.QueryContext(ctx, "SELECT next_block() FROM account WHERE code = 2")), "it runs once")
+		assert.Equal(t, "1", resultOf(b.db.QueryContext(ctx, "SELECT next_block() FROM account WHERE code = 2")), "it runs once")
 		end()
 	}
 }
 
 func TestAConflictSaysThatAReadHoldsTheRow(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset(t, datasource.Config{LockWait: 50 * time.Millisecond})
+		b.useFallback(t, fallbackMode{}, datasource.Config{LockWait: 50 * time.Millisecond})
 		holder, end := b.begin(t)
 		defer end()
 		run(holder, t, b.db, "SELECT n FROM account WHERE id = 1")
@@ -379,9 +376,9 @@ func inLocalTx(statements string) sale {
 }
 
 // PostgreSQL allows 1,664 result columns, so there is no room for the hidden columns that AT adds to check the row.
-func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
+func TestAQueryLocksARowThatItCannotCheck(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	w := b.usePreset2(t)
+	w := b.useDefaults(t)
 	for way, query := range b.writableWays(t, "SELECT *"+strings.Repeat(", n", 1655)+" FROM account WHERE id = 1") {
 		ctx, end := b.begin(t)
 		assert.Regexp(t, "^1 1 1 100 0 100 ", query(ctx), way)
@@ -392,10 +389,10 @@ func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
 }
 
 // The database cannot convert this key to the column's type. That error must not abort the local transaction.
-func TestPreset2LooksForAKeyThatNoRowCanHave(t *testing.T) {
+func TestAQueryLooksForAKeyThatNoRowCanHave(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE TABLE rate (k NUMERIC(3,1) PRIMARY KEY); INSERT INTO rate VALUES (1.5)")
-	w := b.usePreset2(t)
+	run(t.Context(), t, b.plain, "CREATE TABLE rate (k NUMERIC(3,1) PRIMARY KEY); INSERT INTO rate VALUES (1.5)")
+	w := b.useDefaults(t)
 	for way, query := range b.writableWays(t, "SELECT k FROM rate WHERE k IN ($1, $2)", "1.5", "12345") {
 		ctx, end := b.begin(t)
 		assert.Equal(t, []string{"1.5", ""}, []string{query(ctx), b.locked(ctx)}, way)
@@ -406,10 +403,10 @@ func TestPreset2LooksForAKeyThatNoRowCanHave(t *testing.T) {
 
 func TestAStoredFunctionWithEffectsRunsOnce(t *testing.T) {
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE FUNCTION try_lock() RETURNS INT NO SQL RETURN GET_LOCK(DATABASE(), 0)")
-	run(t.Context(), t, b.usual, "CREATE FUNCTION random_order() RETURNS TEXT NO SQL RETURN MD5(UUID())")
-	for preset, locks := range map[int]int{1: 1, 2: 0} {
-		b.useNumbered(t, preset, datasource.Config{})
+	run(t.Context(), t, b.plain, "CREATE FUNCTION try_lock() RETURNS INT NO SQL RETURN GET_LOCK(DATABASE(), 0)")
+	run(t.Context(), t, b.plain, "CREATE FUNCTION random_order() RETURNS TEXT NO SQL RETURN MD5(UUID())")
+	for name, locks := range map[string]int{"fallback": 1, "checked": 0} {
+		protections[name](b, t, datasource.Config{})
 		b.db.SetMaxOpenConns(1)
 		for range 5 {
 			ctx, end := b.begin(t)
@@ -423,11 +420,11 @@ func TestAStoredFunctionWithEffectsRunsOnce(t *testing.T) {
 }
 
 // A checked query runs again after it has waited for a writer. If this query ran twice, it would skip a ticket number.
-func TestPreset2AdvancesASequenceInAFunctionOnce(t *testing.T) {
+func TestAQueryAdvancesASequenceInAFunctionOnce(t *testing.T) {
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE SEQUENCE tickets")
-	run(t.Context(), t, b.usual, "CREATE FUNCTION ticket() RETURNS INT RETURN NEXT VALUE FOR tickets")
-	b.usePreset2(t)
+	run(t.Context(), t, b.plain, "CREATE SEQUENCE tickets")
+	run(t.Context(), t, b.plain, "CREATE FUNCTION ticket() RETURNS INT RETURN NEXT VALUE FOR tickets")
+	b.useDefaults(t)
 	holder := b.hold(t, "UPDATE account SET n = 7 WHERE id = 1")
 	ctx, end := b.begin(t)
 	defer end()

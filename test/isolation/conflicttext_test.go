@@ -22,8 +22,14 @@ func TestAConflictNamesHolderRowAndRemedyOnce(t *testing.T) {
 		caller, err := client.Open(t.Context(), client.Config{Addresses: b.nodes, ApplicationID: "caller"})
 		require.NoError(t, err)
 		defer caller.Close(t.Context())
-		for preset := range 3 {
-			b.useNumbered(t, preset, datasource.Config{LockWait: 20 * time.Millisecond})
+		for _, reads := range []string{"checked", "fallback", "unprotected"} {
+			cfg := datasource.Config{LockWait: 20 * time.Millisecond}
+			if use := protections[reads]; use != nil {
+				use(b, t, cfg)
+			} else {
+				cfg.Without = client.CommittedReads
+				b.use(t, cfg)
+			}
 			holder, end := b.begin(t)
 			run(holder, t, b.db, "UPDATE account SET n = 0 WHERE id = 2")
 			inCalledService := func(ctx context.Context) error {
@@ -34,16 +40,16 @@ func TestAConflictNamesHolderRowAndRemedyOnce(t *testing.T) {
 				err := caller.TM().Run(t.Context(), tm.Options{}, fn)
 				require.ErrorIs(t, err, tm.ErrLockConflict)
 				for _, part := range []string{xid.FromContext(holder), "row account:2", "tm.Options.Retries"} {
-					assert.Equal(t, 1, strings.Count(err.Error(), part), "preset %d: %q in %v", preset, part, err)
+					assert.Equal(t, 1, strings.Count(err.Error(), part), "%s: %q in %v", reads, part, err)
 				}
 			}
 			check(inCalledService)
-			statements := []string{update}
+			statements := []string{update, update + " AND n > 0"}
 			if b.driver != "sqlite" {
 				statements = append(statements, "SELECT n FROM account WHERE id = 2 FOR UPDATE")
 			}
-			if preset > 0 {
-				statements = append(statements, "SELECT n FROM account WHERE id = 2", update+" AND n > 0")
+			if reads != "unprotected" {
+				statements = append(statements, "SELECT n FROM account WHERE id = 2")
 			}
 			for _, statement := range statements {
 				check(func(ctx context.Context) error { return autocommit(statement)(ctx, b.db) })

@@ -19,7 +19,7 @@ func TestAReadOnlyTransactionCanBeTheFirstToUseATable(t *testing.T) {
 		}
 		for _, write := range []sale{inAutocommit(insertAccount), inLocalTx("UPDATE owner SET name = name;" + insertAccount)} {
 			holder := b.hold(t, updateAccount)
-			w := b.usePreset2(t)
+			w := b.useDefaults(t)
 			ctx, end := b.begin(t)
 			tx := b.snapshot(ctx, t, false)
 			read := make(chan string, 1)
@@ -42,13 +42,13 @@ func TestAnInsertNeedsDeleteAfterAReadOnlyTransactionToo(t *testing.T) {
 	require.NoError(t, err)
 	cfg.User = cfg.DBName
 	cfg.Passwd = "secret"
-	run(t.Context(), t, b.usual, "CREATE USER "+cfg.User+" IDENTIFIED BY 'secret'")
-	defer run(t.Context(), t, b.usual, "DROP USER "+cfg.User)
-	run(t.Context(), t, b.usual, "GRANT SELECT, INSERT, UPDATE ON * TO "+cfg.User)
-	run(t.Context(), t, b.usual, "GRANT DELETE ON undo_log TO "+cfg.User)
+	run(t.Context(), t, b.plain, "CREATE USER "+cfg.User+" IDENTIFIED BY 'secret'")
+	defer run(t.Context(), t, b.plain, "DROP USER "+cfg.User)
+	run(t.Context(), t, b.plain, "GRANT SELECT, INSERT, UPDATE ON * TO "+cfg.User)
+	run(t.Context(), t, b.plain, "GRANT DELETE ON undo_log TO "+cfg.User)
 	cfg.RejectReadOnly = true
 	b.dsn = cfg.FormatDSN()
-	b.usePreset2(t)
+	b.useDefaults(t)
 
 	ctx, end := b.begin(t)
 	defer end()

@@ -18,11 +18,11 @@ import (
 func TestTheFallbackAcceptsASaveAfterItsOwnChange(t *testing.T) {
 	t.Parallel()
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, createWallet)
-	run(t.Context(), t, b.usual, `CREATE TABLE bill (id INT PRIMARY KEY, total DOUBLE(10,2) DEFAULT -0.07, rate FLOAT(7,3) DEFAULT 1.1,
+	run(t.Context(), t, b.plain, createWallet)
+	run(t.Context(), t, b.plain, `CREATE TABLE bill (id INT PRIMARY KEY, total DOUBLE(10,2) DEFAULT -0.07, rate FLOAT(7,3) DEFAULT 1.1,
 		code INT, twice INT AS (2 * code) STORED UNIQUE, touched TIMESTAMP(6) DEFAULT NOW(6) ON UPDATE NOW(6))`)
-	run(t.Context(), t, b.usual, "CREATE TABLE line (id INT PRIMARY KEY)")
-	run(t.Context(), t, b.usual, "CREATE TRIGGER adds AFTER INSERT ON line FOR EACH ROW UPDATE bill SET total = 5 WHERE id = NEW.id")
+	run(t.Context(), t, b.plain, "CREATE TABLE line (id INT PRIMARY KEY)")
+	run(t.Context(), t, b.plain, "CREATE TRIGGER adds AFTER INSERT ON line FOR EACH ROW UPDATE bill SET total = 5 WHERE id = NEW.id")
 	b.useFallback(t, fallbackMode{}, datasource.Config{TrustedTriggers: "adds"})
 	const (
 		loadBill = "SELECT * FROM bill WHERE id = #"
@@ -42,7 +42,7 @@ func TestTheFallbackAcceptsASaveAfterItsOwnChange(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fill := strings.NewReplacer("#", fmt.Sprint(id)).Replace
-			run(t.Context(), t, b.usual, fill("INSERT INTO bill (id) VALUES (#)"))
+			run(t.Context(), t, b.plain, fill("INSERT INTO bill (id) VALUES (#)"))
 			global := b.hold(t)
 			ctx := xid.NewContext(t.Context(), global.XID())
 			run(ctx, t, b.db, fill(loadBill))
@@ -61,7 +61,7 @@ func TestTheFallbackAcceptsASaveAfterItsOwnChange(t *testing.T) {
 				require.NoError(t, tx.Rollback())
 			}
 			if c.undoRecord != "" {
-				run(t.Context(), t, b.usual, "UPDATE undo_log SET "+c.undoRecord+" WHERE xid = '"+xid.FromContext(ctx)+"'")
+				run(t.Context(), t, b.plain, "UPDATE undo_log SET "+c.undoRecord+" WHERE xid = '"+xid.FromContext(ctx)+"'")
 			}
 			_, err := b.db.ExecContext(ctx, "UPDATE bill SET total = ?, rate = ?, touched = NOW() WHERE id = ?", 1.14, 3.3, id)
 			assert.NoError(t, err)
@@ -71,8 +71,8 @@ func TestTheFallbackAcceptsASaveAfterItsOwnChange(t *testing.T) {
 	}
 
 	t.Run("a trigger excuses no change by another transaction", func(t *testing.T) {
-		run(t.Context(), t, b.usual, "DELETE FROM undo_log") // An unreadable record would make the snapshot suspect.
-		run(t.Context(), t, b.usual, "INSERT INTO bill (id) VALUES (100)")
+		run(t.Context(), t, b.plain, "DELETE FROM undo_log") // An unreadable record would make the snapshot suspect.
+		run(t.Context(), t, b.plain, "INSERT INTO bill (id) VALUES (100)")
 		ctx, end := b.begin(t)
 		defer end()
 		tx := b.snapshot(ctx, t, true)
@@ -95,9 +95,9 @@ func TestTheFallbackReadsKeysThatAreTooLongToLock(t *testing.T) {
 	testDatabase{"store", "mysql", store}.create(t, "ALTER TABLE lock_table MODIFY pk VARCHAR(36)")
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, testenv.Qiao(t, flags...).Address())
 	long := "'" + strings.Repeat("k", 60) + "'"
-	run(t.Context(), t, b.usual, "CREATE TABLE setting (name VARCHAR(99) PRIMARY KEY, alias VARCHAR(99) UNIQUE, n INT)")
-	run(t.Context(), t, b.usual, "INSERT INTO setting VALUES ("+long+", 'a', 7)")
-	w := b.useNumbered(t, 2, datasource.Config{})
+	run(t.Context(), t, b.plain, "CREATE TABLE setting (name VARCHAR(99) PRIMARY KEY, alias VARCHAR(99) UNIQUE, n INT)")
+	run(t.Context(), t, b.plain, "INSERT INTO setting VALUES ("+long+", 'a', 7)")
+	w := b.useDefaults(t)
 	ctx, end := b.begin(t)
 	defer end()
 	assert.Empty(t, resultOf(b.db.QueryContext(ctx, "SELECT n FROM setting WHERE alias = "+long)))

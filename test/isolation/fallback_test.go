@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -29,10 +28,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// These tests are about the fallback: preset 2 with a coordinator that does not track reads.
+// These tests are about the fallback: how queries are protected if the coordinator does not track reads.
 
-// untracked hides a coordinator's tracking of reads. With shares, it stands for Qiao 0.5.0 on the embedded log. Without,
-// it stands for a SQL or Redis store.
+// untracked hides a coordinator's tracking of reads. Without shares, it stands for nodes that share a SQL or Redis
+// store. With shares, the debits of a counter still share their row's lock.
 type untracked struct {
 	rm.Coordinator
 	shares bool
@@ -60,11 +59,11 @@ var fallbackModes = map[string]fallbackMode{
 	"ordinary": {}, "exclusive": {"account.n, wallet.n", false}, "shared": {"account.n, wallet.n", true},
 }
 
-// useFallback replaces b.db with a data source under preset 2 whose coordinator does not track reads. The result does
+// useFallback replaces b.db with a data source whose coordinator does not track reads. The result does
 // not include the warning about the fallback itself.
 func (b *bank) useFallback(t *testing.T, mode fallbackMode, cfg datasource.Config) *warnings {
 	cfg.Counters = mode.counters
-	w := b.useCoordinator(t, untracked{numberedRM(t, b.nodes[0], 2), mode.shares}, cfg)
+	w := b.useCoordinator(t, untracked{newRM(t, b.nodes[0]), mode.shares}, cfg)
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT 1 FROM pg_fees")
@@ -82,7 +81,7 @@ func inEachFallback(t *testing.T, modes string, test func(t *testing.T, b *bank,
 			t.Run(name+"/"+s.name, func(t *testing.T) {
 				t.Parallel()
 				b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-				run(t.Context(), t, b.usual, createWallet)
+				run(t.Context(), t, b.plain, createWallet)
 				test(t, b, fallbackModes[name])
 			})
 		}
@@ -93,7 +92,7 @@ func inEachFallback(t *testing.T, modes string, test func(t *testing.T, b *bank,
 func (b *bank) fallbackReplica(t *testing.T, mode fallbackMode) *sql.DB {
 	cfg := datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: time.Millisecond, BusyWait: patience, Counters: mode.counters}
 	cfg.Log = slog.New(slog.DiscardHandler)
-	db, err := datasource.Open(t.Context(), untracked{numberedRM(t, b.nodes[0], 2), mode.shares}, cfg)
+	db, err := datasource.Open(t.Context(), untracked{newRM(t, b.nodes[0]), mode.shares}, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
 	return db
@@ -133,7 +132,7 @@ func TestTheFallbackGivesThePlainResultWithLocks(t *testing.T) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
-			want := resultOf(b.usual.QueryContext(t.Context(), text, args...))
+			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
 			for way, query := range b.allWays(t, text, args...) {
 				ctx, end := b.begin(t)
 				assert.Equal(t, want, query(ctx), "%s: %s", way, text)
@@ -246,9 +245,9 @@ func TestTheFallbackRefusesOnlyStaleOverwrites(t *testing.T) {
 					ctx, end := b.begin(t)
 					run(ctx, t, b.db, fill(c.read))
 					// The writer is a program without Qiao, or another service in the same transaction.
-					writer := map[bool]context.Context{false: t.Context(), true: ctx}[own]
+					writer := map[bool]*sql.DB{false: b.plain, true: b.usual}[own]
 					if c.other != "" {
-						require.NoError(t, inAutocommit(fill(c.other))(writer, b.usual))
+						require.NoError(t, inAutocommit(fill(c.other))(ctx, writer))
 					}
 					err := write(fill(c.write))(ctx, b.db)
 					// As with the coordinator's memory, a second load counts after such a writer.
@@ -272,7 +271,7 @@ func TestTheFallbackAcceptsASaveAfterItsOwnTCCAction(t *testing.T) {
 		b.useFallback(t, mode, datasource.Config{})
 		b.newWallet(t, 101)
 		nothing := func(context.Context, int) error { return nil }
-		reserve, err := tcc.Register(t.Context(), numberedRM(t, b.nodes[0], 2), tcc.Action[int]{
+		reserve, err := tcc.Register(t.Context(), newRM(t, b.nodes[0]), tcc.Action[int]{
 			Name: "reserve", Confirm: nothing, Cancel: nothing,
 			Try: func(ctx context.Context, _ int) error {
 				return inAutocommit("UPDATE wallet SET n = 1 WHERE id = 101")(ctx, b.usual)
@@ -294,8 +293,8 @@ func TestTheFallbackRecognizesItsOwnValuesOfEveryType(t *testing.T) {
 			columns = append(columns, fmt.Sprintf("c%d %s", i, c[0]))
 			values = append(values, c[1])
 		}
-		run(t.Context(), t, b.usual, "CREATE TABLE typed (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
-		run(t.Context(), t, b.usual, "INSERT INTO typed VALUES (1, "+strings.Join(values, ", ")+")")
+		run(t.Context(), t, b.plain, "CREATE TABLE typed (id INT PRIMARY KEY, "+strings.Join(columns, ", ")+")")
+		run(t.Context(), t, b.plain, "INSERT INTO typed VALUES (1, "+strings.Join(values, ", ")+")")
 		b.useFallback(t, mode, datasource.Config{})
 		ctx, end := b.begin(t)
 		defer end()
@@ -376,7 +375,7 @@ func TestTheFallbackReadsItsOwnDebitInASnapshot(t *testing.T) {
 
 func TestTheFallbackChecksQueriesBeyondTheLimitOfBranches(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, createWallet)
+	run(t.Context(), t, b.plain, createWallet)
 	w := b.useFallback(t, fallbackModes["ordinary"], datasource.Config{})
 	ctx, end := b.begin(t)
 	defer end()
@@ -400,7 +399,7 @@ func TestTheFallbackChecksQueriesBeyondTheLimitOfBranches(t *testing.T) {
 func TestAWriteCopiesNoUndecidedValueFromATableWithCounters(t *testing.T) {
 	const copyVersion = "INSERT INTO pg_fees SELECT version + 10 FROM account WHERE code = 1"
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+		b.use(t, datasource.Config{Counters: "account.n"})
 		for _, write := range []func(string) sale{inLocalTx, inAutocommit} {
 			holder := b.hold(t, "UPDATE account SET version = 7 WHERE id = 1")
 			ctx, end := b.begin(t)
@@ -409,7 +408,7 @@ func TestAWriteCopiesNoUndecidedValueFromATableWithCounters(t *testing.T) {
 			b.awaitWaitingOr(t, xid.FromContext(ctx), done)
 			require.NoError(t, holder.Rollback(t.Context()))
 			assert.Equal(t, "<nil>", <-done)
-			assert.Equal(t, "10", resultOf(b.usual.QueryContext(t.Context(), "SELECT MAX(id) FROM pg_fees")))
+			assert.Equal(t, "10", resultOf(b.plain.QueryContext(t.Context(), "SELECT MAX(id) FROM pg_fees")))
 			assert.Empty(t, b.locked(ctx))
 			end()
 		}
@@ -422,8 +421,8 @@ func TestAWriteCopiesNoUndecidedValueFromATableWithCounters(t *testing.T) {
 
 func TestAQueryWithSideEffectsSharesARowWithDebits(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE SEQUENCE s")
-	b.useNumbered(t, 2, datasource.Config{Counters: "account.n", LockWait: time.Millisecond})
+	run(t.Context(), t, b.plain, "CREATE SEQUENCE s")
+	b.use(t, datasource.Config{Counters: "account.n", LockWait: time.Millisecond})
 	defer b.hold(t, "UPDATE account SET version = 7 WHERE id = 2").Rollback(t.Context())
 	pending := b.hold(t, "UPDATE account SET n = n - 1 WHERE id = 1")
 	ctx, end := b.begin(t)
@@ -471,7 +470,7 @@ func TestTheFallbackKeepsTheStockOfAProductThatIsEdited(t *testing.T) {
 	t.Run("Redis store", func(t *testing.T) {
 		c := testenv.Qiao(t, testenv.Redis(t).StoreFlags()...)
 		b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, c.Address())
-		b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+		b.use(t, datasource.Config{Counters: "account.n"})
 		b.sellAndEdit(t)
 	})
 }
@@ -479,7 +478,6 @@ func TestTheFallbackKeepsTheStockOfAProductThatIsEdited(t *testing.T) {
 // withoutExtensions hides all optional interfaces of a coordinator, as Seata's server lacks them.
 type withoutExtensions struct {
 	rm.Coordinator
-	preset.Provider
 	// refusals counts the registrations that have met a lock.
 	refusals *atomic.Int32
 }
@@ -495,8 +493,7 @@ func (c withoutExtensions) RegisterBranch(ctx context.Context, r rm.Registration
 
 func TestAQueryOfACounterOutwaitsARollbackWithoutAQueue(t *testing.T) {
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	inner := numberedRM(t, b.nodes[0], 2)
-	c := withoutExtensions{inner, inner.(preset.Provider), new(atomic.Int32)}
+	c := withoutExtensions{newRM(t, b.nodes[0]), new(atomic.Int32)}
 	b.useCoordinator(t, c, datasource.Config{Counters: "account.n"})
 	ctx, end := b.begin(t)
 	run(ctx, t, b.db, "SELECT n FROM account")
@@ -512,18 +509,4 @@ func TestAQueryOfACounterOutwaitsARollbackWithoutAQueue(t *testing.T) {
 		assert.Equal(t, "300", <-read, way)
 		end()
 	}
-}
-
-// Read locks would deadlock these two carts, so preset 1, which is frozen, must not take any.
-func TestPreset1DoesNotLockCounterTablesOnAnyStore(t *testing.T) {
-	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.useCoordinator(t, untracked{presetRM(t, b.nodes[0]), false}, datasource.Config{Counters: "account.n", LockWait: time.Millisecond})
-	for _, cart := range [][]int{{1, 2}, {2, 1}} {
-		ctx, end := b.begin(t)
-		defer end()
-		for _, id := range cart {
-			run(ctx, t, b.db, fmt.Sprint("SELECT version FROM account WHERE id = ", id))
-		}
-	}
-	assert.Contains(t, strings.Join(w.take(), ""), "only preset 2 protects")
 }

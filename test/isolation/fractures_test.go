@@ -52,7 +52,7 @@ func (b *bank) repeatQuery(t *testing.T, text, want string) {
 
 func TestASumBesideTransfersIsRightAndDoesNotStarve(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		w := b.use(t, datasource.Config{BusyWait: patience})
 		defer b.keepWriting(t, func(n int64) string {
 			pair := [][2]int{{1, 2}, {2, 3}, {1, 3}}[n%3]
 			return fmt.Sprintf("UPDATE account SET n = n - 1 WHERE id = %d;UPDATE account SET n = n + 1 WHERE id = %d", pair[0], pair[1])
@@ -64,9 +64,9 @@ func TestASumBesideTransfersIsRightAndDoesNotStarve(t *testing.T) {
 
 func TestAListOfTheNewestRowsDoesNotStarve(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		run(t.Context(), t, b.usual, "CREATE TABLE line (id INT PRIMARY KEY, n INT)")
-		run(t.Context(), t, b.usual, "INSERT INTO line VALUES (-1, 7), (0, 7), (1, 7)")
-		b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		run(t.Context(), t, b.plain, "CREATE TABLE line (id INT PRIMARY KEY, n INT)")
+		run(t.Context(), t, b.plain, "INSERT INTO line VALUES (-1, 7), (0, 7), (1, 7)")
+		b.use(t, datasource.Config{BusyWait: patience})
 		defer b.keepWriting(t, func(n int64) string {
 			return fmt.Sprintf("INSERT INTO line VALUES (%d, 7);INSERT INTO line VALUES (%d, 7)", 2*n, 2*n+1)
 		})()
@@ -81,7 +81,7 @@ func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 		list   = "SELECT n FROM account WHERE id <= 2 ORDER BY id"
 	)
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		earlier := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1") // Its undo record stays in the first snapshot.
@@ -109,7 +109,7 @@ func TestASnapshotShowsNoHalfTransfer(t *testing.T) {
 
 func TestASnapshotMayEndBetweenBranchesIfTheQueryShowsNoneOfThem(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		writer := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1")
@@ -130,12 +130,12 @@ func TestASnapshotMayEndBetweenBranchesIfTheQueryShowsNoneOfThem(t *testing.T) {
 	})
 }
 
-// Preset 1 cannot tell that a function has side effects, and a restart of the local transaction would not undo them.
-func TestPreset1RunsAnUncontendedListOnce(t *testing.T) {
+// A restart of the local transaction would not undo the function's side effects.
+func TestTheFallbackRunsAListWithSideEffectsOnce(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE SEQUENCE tickets")
-	run(t.Context(), t, b.usual, "CREATE FUNCTION next_ticket() RETURNS bigint LANGUAGE sql AS $$ SELECT nextval('tickets') $$")
-	b.useNumbered(t, 1, datasource.Config{})
+	run(t.Context(), t, b.plain, "CREATE SEQUENCE tickets")
+	run(t.Context(), t, b.plain, "CREATE FUNCTION next_ticket() RETURNS bigint LANGUAGE sql AS $$ SELECT nextval('tickets') $$")
+	b.useFallback(t, fallbackMode{}, datasource.Config{})
 	ctx, end := b.begin(t)
 	defer end()
 	tx, err := b.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
@@ -148,7 +148,7 @@ func TestPreset1RunsAnUncontendedListOnce(t *testing.T) {
 // fail whenever another worker's job takes longer than LockWait.
 func TestAQueueWorkerDoesNotWaitForAClaimedJob(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.useNumbered(t, 2, datasource.Config{LockWait: time.Second})
+		b.use(t, datasource.Config{LockWait: time.Second})
 		claim := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1")
 		defer claim.Rollback(t.Context())
 		ctx, end := b.begin(t)

@@ -52,7 +52,7 @@ var impossibleValues = map[string]map[string][]any{
 
 func TestASearchForAnImpossibleValueFindsNothing(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		for columnType, values := range impossibleValues[b.driver] {
 			run(t.Context(), t, b.db, fmt.Sprintf("CREATE TABLE narrow (id %s PRIMARY KEY, k %[1]s UNIQUE, n INT)", columnType))
 			for _, value := range values {
@@ -78,7 +78,7 @@ func (b *bank) searchInEachForm(t *testing.T, columnType string, value any) {
 		"UPDATE narrow SET n = 1 WHERE id = #", "DELETE FROM narrow WHERE k = #", "INSERT INTO pg_fees SELECT n FROM narrow WHERE k = #",
 	} {
 		statement := strings.Replace(form, "#", text, 1)
-		rows, err := b.usual.Query(statement, args...)
+		rows, err := b.plain.Query(statement, args...)
 		want := resultOf(rows, err)
 		if want != "" && want != "0" { // The database itself rejects the statement.
 			continue

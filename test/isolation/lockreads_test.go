@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
@@ -26,12 +27,13 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// bank is a test fixture with two data sources on one database: db uses LockReads, and usual does not.
+// bank is a test fixture with three pools on one database. db uses LockReads until a test replaces it, usual protects its
+// queries as by default, and plain bypasses Qiao.
 type bank struct {
 	shop
 	*branchLog
-	tm        *tm.Manager
-	db, usual *sql.DB
+	tm               *tm.Manager
+	db, usual, plain *sql.DB
 }
 
 // branchLog wraps a coordinator, and records the lock keys of the branches that only hold locks, by XID.
@@ -101,12 +103,19 @@ func openBank(t testing.TB, p testDatabase, address string) *bank {
 		shop: shop{testDatabase: p, nodes: []string{address}}, tm: c.TM(), usual: start(t, address, []testDatabase{p}, cfg).dbs[0],
 		branchLog: &branchLog{Coordinator: c.RM(), keys: map[string][]string{}},
 	}
+	b.plain = p.openPlain(t)
 	cfg.Isolation = datasource.LockReads
 	var err error
 	b.db, err = datasource.Open(t.Context(), b.branchLog, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, b.db.Close()) })
 	return b
+}
+
+// unprotected opens a data source without the safeguard CommittedReads.
+func (b *bank) unprotected(t testing.TB) *sql.DB {
+	cfg := datasource.Config{LockWait: patience, Counters: "account.n", Without: client.CommittedReads}
+	return start(t, b.nodes[0], []testDatabase{b.testDatabase}, cfg).dbs[0]
 }
 
 // begin returns the context of a new global transaction, and a function that rolls the transaction back.
@@ -208,7 +217,7 @@ var queries = []struct{ text, locks, drivers string }{
 func (b *bank) createFunctions(t *testing.T) {
 	if form := map[string]string{"mysql": "READS SQL DATA RETURN %s", "pgx": "STABLE LANGUAGE sql AS 'SELECT %s'"}[b.driver]; form != "" {
 		for _, f := range [][2]string{{"twice(x INT)", "2 * x"}, {"richest()", "(SELECT MAX(n) FROM account)"}, {"wrapped()", "richest()"}} {
-			run(t.Context(), t, b.usual, fmt.Sprintf("CREATE FUNCTION %s RETURNS INT "+form, f[0], f[1]))
+			run(t.Context(), t, b.plain, fmt.Sprintf("CREATE FUNCTION %s RETURNS INT "+form, f[0], f[1]))
 		}
 	}
 }
@@ -231,7 +240,7 @@ func TestQueriesLockTheirRows(t *testing.T) {
 			}
 			text, args := b.withArguments(q.text)
 			ctx, end := b.begin(t)
-			want := resultOf(b.usual.QueryContext(ctx, text, args...))
+			want := resultOf(b.plain.QueryContext(ctx, text, args...))
 			assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)
 			assert.Empty(t, b.locked(ctx), text)
 			end()
@@ -422,7 +431,7 @@ func TestLockReadsOnPostgreSQL(t *testing.T) {
 	for _, stale := range []string{"SELECT n FROM account WHERE id = 4", "SELECT SUM(n) FROM account"} {
 		err = pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, func(tx pgx.Tx) error {
 			require.NoError(t, tx.QueryRow(ctx, "SELECT n FROM account WHERE id = 5").Scan(&n))
-			run(t.Context(), t, b.usual, "UPDATE account SET n = n + 1 WHERE id = 4")
+			run(t.Context(), t, b.plain, "UPDATE account SET n = n + 1 WHERE id = 4")
 			return tx.QueryRow(ctx, stale).Scan(&n)
 		})
 		require.ErrorIs(t, err, rm.ErrLockConflict, stale)
@@ -459,17 +468,18 @@ func deposit(ctx context.Context, q querier, where string, amount int) (write fu
 	}
 }
 
-// This test demonstrates a warning in the AT guide: a rollback restores an old version number, and the next writer uses
+// A version column cannot replace CommittedReads: a rollback restores an old version number, and the next writer uses
 // the rolled-back number again.
-func TestAVersionColumnFailsWithoutLockReads(t *testing.T) {
+func TestAVersionColumnFailsWithoutCommittedReads(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
+		db := b.unprotected(t)
 		first, rollBack := b.begin(t)
-		require.NoError(t, deposit(first, b.usual, "id = 1", 1000)())
+		require.NoError(t, deposit(first, db, "id = 1", 1000)())
 		require.NoError(t, b.tm.Run(t.Context(), tm.Options{Name: "reader"}, func(ctx context.Context) error {
-			write := deposit(ctx, b.usual, "id = 1", 1)
+			write := deposit(ctx, db, "id = 1", 1)
 			rollBack()
 			require.NoError(t, b.tm.Run(t.Context(), tm.Options{Name: "lost"}, func(ctx context.Context) error {
-				return deposit(ctx, b.usual, "id = 1", 10)()
+				return deposit(ctx, db, "id = 1", 10)()
 			}))
 			return write()
 		}))
@@ -517,17 +527,18 @@ func TestNoDepositIsLostUnderLockReads(t *testing.T) {
 	})
 }
 
-// BenchmarkLockReads reports how many times as long deposits take with LockReads as without.
+// BenchmarkLockReads reports how many times as long deposits take with LockReads as with unprotected queries.
 func BenchmarkLockReads(t *testing.B) {
 	for _, s := range servers {
 		for _, workers := range []int{1, 8} {
 			t.Run(fmt.Sprint(s.name, "/", workers), func(t *testing.B) {
 				b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, testenv.Qiao(t).Address())
+				unprotected := b.unprotected(t)
 				took := map[*sql.DB]float64{}
 				lost := map[*sql.DB]float64{}
 				for t.Loop() {
-					for _, db := range []*sql.DB{b.usual, b.db} {
-						require.NoError(t, autocommit("UPDATE account SET n = 0")(datasource.WithGlobalLocks(t.Context()), db))
+					for _, db := range []*sql.DB{unprotected, b.db} {
+						require.NoError(t, autocommit("UPDATE account SET n = 0")(datasource.WithGlobalLocks(datasource.AllowLocal(t.Context())), db))
 						began := time.Now()
 						kept := 0
 						b.deposits(t, db, workers, 80/workers, errStale)
@@ -536,8 +547,8 @@ func BenchmarkLockReads(t *testing.B) {
 						lost[db] += float64(64 - kept%10_000)
 					}
 				}
-				t.ReportMetric(took[b.db]/took[b.usual], "ratio")
-				t.ReportMetric(lost[b.usual], "lost-without")
+				t.ReportMetric(took[b.db]/took[unprotected], "ratio")
+				t.ReportMetric(lost[unprotected], "lost-without")
 				t.ReportMetric(lost[b.db], "lost-with")
 			})
 		}

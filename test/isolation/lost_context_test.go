@@ -31,7 +31,7 @@ func TestALoadWithoutTheContextIsReportedIfItsValueIsOverwritten(t *testing.T) {
 	coordinator := txtest.Start(t)
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, coordinator.Address)
 	var log syncbuf.Buffer
-	db, err := datasource.Open(t.Context(), numberedRM(t, coordinator.Address, 2),
+	db, err := datasource.Open(t.Context(), newRM(t, coordinator.Address),
 		datasource.Config{Driver: b.driver, DSN: b.dsn, Log: slog.New(slog.NewTextHandler(&log, nil))})
 	require.NoError(t, err)
 	defer db.Close()
@@ -67,7 +67,7 @@ func TestALoadWithoutTheContextIsReportedIfItsValueIsOverwritten(t *testing.T) {
 		return errors.Join(lost(ctx), tx.Commit())
 	}
 	reset := func(ctx context.Context) error {
-		return inAutocommit("UPDATE account SET n = 100, version = 0")(ctx, b.usual)
+		return inAutocommit("UPDATE account SET n = 100, version = 0")(ctx, b.plain)
 	}
 	warned := func() int { return strings.Count(log.String(), "without its context") }
 

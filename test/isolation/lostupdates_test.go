@@ -80,16 +80,16 @@ var races = []race{
 }
 
 func (b *bank) createVouchers(t *testing.T) {
-	run(t.Context(), t, b.usual, "CREATE TABLE voucher (id INT PRIMARY KEY, n INT, doubled INT GENERATED ALWAYS AS (n * 2) STORED, state INT, "+
+	run(t.Context(), t, b.plain, "CREATE TABLE voucher (id INT PRIMARY KEY, n INT, doubled INT GENERATED ALWAYS AS (n * 2) STORED, state INT, "+
 		"used_at TIMESTAMP NULL, last_updated TIMESTAMP NULL, last_login TIMESTAMP NULL, polled_at TIMESTAMP NULL)")
-	run(t.Context(), t, b.usual, "CREATE TABLE line (id INT PRIMARY KEY, parent INT)")
+	run(t.Context(), t, b.plain, "CREATE TABLE line (id INT PRIMARY KEY, parent INT)")
 }
 
 // runRace returns the result of the first transaction. other runs the statements of the second.
 func (b *bank) runRace(t *testing.T, c race, id int, opts tm.Options, style func(string) sale, other func(string) error) error {
 	fill := strings.NewReplacer("#", fmt.Sprint(id)).Replace
-	run(t.Context(), t, b.usual, fill("INSERT INTO voucher (id, n, state, polled_at) VALUES (#, 100, 0, '2020-01-01 00:00:00')"))
-	run(t.Context(), t, b.usual, fill("INSERT INTO line VALUES (#1, #), (#2, #)"))
+	run(t.Context(), t, b.plain, fill("INSERT INTO voucher (id, n, state, polled_at) VALUES (#, 100, 0, '2020-01-01 00:00:00')"))
+	run(t.Context(), t, b.plain, fill("INSERT INTO line VALUES (#1, #), (#2, #)"))
 	if c.other == "" {
 		c.other = c.write
 	}
@@ -118,7 +118,7 @@ func (b *bank) commit(t *testing.T, statements string) {
 func TestEachLevelRefusesItsRaces(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		b.createVouchers(t)
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		other := func(statements string) error {
 			b.commit(t, statements)
 			return nil
@@ -173,7 +173,7 @@ func TestTheFallbackStopsTheSameRaces(t *testing.T) {
 
 func TestARowOfAnotherBranchCanBeSavedAfterASnapshotHasMissedIt(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		snapshot := b.snapshot(ctx, t, true)

@@ -18,7 +18,7 @@ import (
 
 func TestStrictModeRecognizesAMigrationByItsDDL(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx := t.Context()
 		const seed, record = "UPDATE account SET n = 1", "INSERT INTO versions VALUES (2)"
 		run(ctx, t, b.usual, "CREATE TABLE versions (n INT)")
@@ -51,7 +51,7 @@ func TestStrictModeRecognizesAMigrationByItsDDL(t *testing.T) {
 func TestStrictModeRecognizesAMigrationOnPgx(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	ctx := t.Context()
-	pool, err := qiaopgx.Open(ctx, numberedRM(t, b.nodes[0], 2), datasource.Config{DSN: b.dsn})
+	pool, err := qiaopgx.Open(ctx, newRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 	require.NoError(t, err)
 	defer pool.Close()
 	tx, err := pool.Begin(ctx)
@@ -66,7 +66,7 @@ func TestStrictModeRecognizesAMigrationOnPgx(t *testing.T) {
 }
 
 func TestAMissingUndoTablePointsToTheManual(t *testing.T) {
-	_, err := datasource.Open(t.Context(), presetRM(t, servertest.Start(t)), datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)})
+	_, err := datasource.Open(t.Context(), newRM(t, servertest.Start(t)), datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)})
 	assert.ErrorIs(t, err, datasource.ErrNoUndoTable)
 	assert.ErrorContains(t, err, "(see docs/errors.md#datasourceerrnoundotable)")
 }
@@ -75,10 +75,10 @@ func TestAMissingUndoTablePointsToTheManual(t *testing.T) {
 func (b *bank) defineFunction(t *testing.T, name, body string) {
 	form := "CREATE OR REPLACE FUNCTION %s() RETURNS INT LANGUAGE plpgsql AS 'BEGIN %s; END'"
 	if b.driver == "mysql" {
-		run(t.Context(), t, b.usual, "DROP FUNCTION IF EXISTS "+name)
+		run(t.Context(), t, b.plain, "DROP FUNCTION IF EXISTS "+name)
 		form = "CREATE FUNCTION %s() RETURNS INT BEGIN %s; END"
 	}
-	run(t.Context(), t, b.usual, fmt.Sprintf(form, name, body))
+	run(t.Context(), t, b.plain, fmt.Sprintf(form, name, body))
 }
 
 func TestTheNextStatementNoticesAReplacedFunction(t *testing.T) {
@@ -92,7 +92,7 @@ func TestTheNextStatementNoticesAReplacedFunction(t *testing.T) {
 		defer end()
 		for i, dsn := range dsns {
 			b.dsn = dsn
-			b.usePreset2(t)
+			b.useDefaults(t)
 			b.defineFunction(t, "charge", "RETURN fee()")
 			for _, statement := range []string{"SELECT fee()", "UPDATE account SET n = charge() WHERE id = 1"} {
 				b.defineFunction(t, "fee", harmless)
@@ -116,6 +116,6 @@ func TestTheNextStatementNoticesAReplacedFunction(t *testing.T) {
 			assert.ErrorIs(t, err, datasource.ErrUnsupported, "in an older snapshot")
 			require.NoError(t, tx.Rollback())
 		}
-		assert.Equal(t, "0", resultOf(b.usual.Query("SELECT count(*) FROM keyless")))
+		assert.Equal(t, "0", resultOf(b.plain.Query("SELECT count(*) FROM keyless")))
 	})
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// replica opens the database under preset 2 with a separate client, as another replica of the service would.
+// replica opens the database with a separate client, as another replica of the service would.
 func (b *bank) replica(t *testing.T) *sql.DB {
-	db, err := datasource.Open(t.Context(), numberedRM(t, b.nodes[0], 2), datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: patience})
+	db, err := datasource.Open(t.Context(), newRM(t, b.nodes[0]), datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: patience})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
 	return db
@@ -103,14 +103,14 @@ func (b *bank) newWallet(t *testing.T, id int) func(string) string {
 		words[3], words[5] = "ON DUPLICATE KEY UPDATE", "VALUES(n)"
 	}
 	fill := strings.NewReplacer(words...).Replace
-	run(t.Context(), t, b.usual, fill("INSERT INTO wallet VALUES (#, #, 100, 0, 0, 0)"))
+	run(t.Context(), t, b.plain, fill("INSERT INTO wallet VALUES (#, #, 100, 0, 0, 0)"))
 	return fill
 }
 
-func TestPreset2RefusesOnlyStaleOverwrites(t *testing.T) {
+func TestOnlyStaleOverwritesAreRefused(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		run(t.Context(), t, b.usual, createWallet)
-		w := b.usePreset2(t)
+		run(t.Context(), t, b.plain, createWallet)
+		w := b.useDefaults(t)
 		id := 100
 		for way, write := range b.waysToWrite(t) {
 			for _, c := range overwrites {
@@ -121,7 +121,7 @@ func TestPreset2RefusesOnlyStaleOverwrites(t *testing.T) {
 				if c.other != "" {
 					require.NoError(t, b.hold(t, strings.Split(fill(c.other), ";")...).Commit(t.Context()))
 				}
-				before := resultOf(b.usual.QueryContext(t.Context(), "SELECT * FROM wallet ORDER BY id"))
+				before := resultOf(b.plain.QueryContext(t.Context(), "SELECT * FROM wallet ORDER BY id"))
 				err := write(withShortTimeout(t, ctx), fill(c.write))
 				if !c.refused {
 					assert.NoError(t, err, "%s: %v", way, c)
@@ -129,7 +129,7 @@ func TestPreset2RefusesOnlyStaleOverwrites(t *testing.T) {
 					assert.Regexp(t, fill(`row wallet:#.*\[SELECT .*wallet`), err)
 				}
 				end()
-				assert.Equal(t, before, resultOf(b.usual.QueryContext(t.Context(), "SELECT * FROM wallet ORDER BY id")))
+				assert.Equal(t, before, resultOf(b.plain.QueryContext(t.Context(), "SELECT * FROM wallet ORDER BY id")))
 			}
 		}
 		assert.Empty(t, w.take())
@@ -145,7 +145,7 @@ func (b *bank) waysToWrite(t *testing.T) map[string]func(ctx context.Context, st
 	if b.driver != "pgx" {
 		return ways
 	}
-	pool, err := qiaopgx.Open(t.Context(), numberedRM(t, b.nodes[0], 2), datasource.Config{DSN: b.dsn})
+	pool, err := qiaopgx.Open(t.Context(), newRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	ways["native batch"] = func(ctx context.Context, statements string) error {
@@ -158,26 +158,28 @@ func (b *bank) waysToWrite(t *testing.T) map[string]func(ctx context.Context, st
 	return ways
 }
 
-func TestPreset2NoticesEveryKindOfWriter(t *testing.T) {
+func TestTheOverwriteCheckNoticesEveryKindOfWriter(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		run(t.Context(), t, b.usual, createWallet)
-		b.usePreset2(t)
+		run(t.Context(), t, b.plain, createWallet)
+		b.useDefaults(t)
+		other := b.unprotected(t)
+		local := datasource.AllowLocal(t.Context())
 		for id, c := range []struct {
 			writer  func(reader context.Context) context.Context
 			then    string
 			refused bool
 		}{
-			{func(context.Context) context.Context { return t.Context() }, save + ";" + load, true},
-			{func(context.Context) context.Context { return datasource.WithGlobalLocks(t.Context()) }, save, true},
-			{func(context.Context) context.Context { return datasource.WithGlobalLocks(t.Context()) }, load + ";" + save, true},
-			// A service without the preset changes the row for the same transaction.
+			{func(context.Context) context.Context { return local }, save + ";" + load, true},
+			{func(context.Context) context.Context { return datasource.WithGlobalLocks(local) }, save, true},
+			{func(context.Context) context.Context { return datasource.WithGlobalLocks(local) }, load + ";" + save, true},
+			// A service without CommittedReads changes the row for the same transaction.
 			{func(reader context.Context) context.Context { return reader }, save, true},
 			{func(reader context.Context) context.Context { return reader }, load + ";" + save, false},
 		} {
 			fill := b.newWallet(t, id+1)
 			ctx, end := b.begin(t)
 			run(ctx, t, b.db, fill(load))
-			run(c.writer(ctx), t, b.usual, fill(increment))
+			run(c.writer(ctx), t, other, fill(increment))
 			if err := inLocalTx(fill(c.then))(ctx, b.db); c.refused {
 				assert.ErrorIs(t, err, rm.ErrLockConflict, id)
 				assert.ErrorIs(t, inLocalTx(fill(save+";"+load))(ctx, b.db), rm.ErrLockConflict, "the same values stay stale")
@@ -190,9 +192,9 @@ func TestPreset2NoticesEveryKindOfWriter(t *testing.T) {
 	})
 }
 
-func TestPreset2LeavesCountersSharedAndProtectsTheirSaves(t *testing.T) {
+func TestTheOverwriteCheckLeavesCountersSharedAndProtectsTheirSaves(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+		w := b.use(t, datasource.Config{Counters: "account.n"})
 		debit := b.hold(t, "UPDATE account SET n = n - 1 WHERE id = 1")
 		ctx, end := b.begin(t)
 		defer end()
@@ -209,7 +211,7 @@ func TestPreset2LeavesCountersSharedAndProtectsTheirSaves(t *testing.T) {
 
 func TestReadersQueueForARowThatTheyUsuallySave(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		saver := b.replica(t)
 		const load = "SELECT n FROM account WHERE id = 1"
 		for range 2 {
@@ -244,9 +246,9 @@ func TestReadersQueueForARowThatTheyUsuallySave(t *testing.T) {
 	})
 }
 
-func TestNoDepositIsLostUnderPreset2(t *testing.T) {
+func TestNoDepositIsLostByDefault(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		w := b.use(t, datasource.Config{BusyWait: patience})
 		var all sync.WaitGroup
 		for worker := range 8 {
 			all.Go(func() {
@@ -270,7 +272,7 @@ func TestNoDepositIsLostUnderPreset2(t *testing.T) {
 // The initiator sees only that a call has failed, so the coordinator must report that a conflict was the cause.
 func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	b.useNumbered(t, 2, datasource.Config{LockWait: 20 * time.Millisecond})
+	b.use(t, datasource.Config{LockWait: 20 * time.Millisecond})
 	defer b.hold(t, "UPDATE account SET n = 0 WHERE id = 2").Rollback(t.Context())
 	for statement, attempts := range map[string]int{
 		"UPDATE account SET n = 0 WHERE id = 1":      2,
@@ -281,7 +283,7 @@ func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 			attempts--
 			callee := xid.NewContext(t.Context(), xid.FromContext(ctx))
 			run(callee, t, b.db, "SELECT n FROM account WHERE id = 1")
-			run(t.Context(), t, b.usual, "UPDATE account SET n = n + 1 WHERE id = 1")
+			run(t.Context(), t, b.plain, "UPDATE account SET n = n + 1 WHERE id = 1")
 			_, _ = b.db.ExecContext(callee, statement)
 			return errDeclined
 		})
@@ -293,7 +295,7 @@ func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 // afterMemoryIsLost reads a row, calls lose to destroy the coordinator's record of that read, and then continues the
 // transaction.
 func (b *bank) afterMemoryIsLost(t *testing.T, lose func()) {
-	b.usePreset2(t)
+	b.useDefaults(t)
 	saver := b.replica(t)
 	require.Eventually(t, func() bool { // a new cluster must first hear from all its nodes
 		ctx, end := b.begin(t)
@@ -337,10 +339,10 @@ func TestANewLeaderRefusesOverwritesThatItCannotCheck(t *testing.T) {
 	openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, others[0].Address()).afterMemoryIsLost(t, leader.Kill)
 }
 
-func TestPreset2LocksReadsWithACoordinatorOnRedis(t *testing.T) {
+func TestQueriesLockTheirRowsWithACoordinatorOnRedis(t *testing.T) {
 	c := testenv.Qiao(t, testenv.Redis(t).StoreFlags()...)
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, c.Address())
-	w := b.usePreset2(t)
+	w := b.useDefaults(t)
 	b.deposits(t, b.db, 4, 5, nil)
 	require.Equal(t, fmt.Sprint(1500+4*4), resultOf(b.db.QueryContext(t.Context(), "SELECT n FROM totals")))
 	ctx, end := b.begin(t)
@@ -349,26 +351,26 @@ func TestPreset2LocksReadsWithACoordinatorOnRedis(t *testing.T) {
 	require.Equal(t, "o1 o2", b.locked(ctx))
 	lines := w.take()
 	require.Len(t, lines, 1)
-	require.Contains(t, lines[0], "falls back to the locks of preset 1")
+	require.Contains(t, lines[0], "falls back")
 }
 
 func TestALargeBranchIsCheckedToItsLastRow(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, createWallet)
-	run(t.Context(), t, b.usual, "WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g WHERE n < 3000) INSERT INTO wallet (id) SELECT n FROM g")
-	b.usePreset2(t)
+	run(t.Context(), t, b.plain, createWallet)
+	run(t.Context(), t, b.plain, "WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g WHERE n < 3000) INSERT INTO wallet (id) SELECT n FROM g")
+	b.useDefaults(t)
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT n FROM wallet WHERE id = 3000")
-	run(t.Context(), t, b.usual, "UPDATE wallet SET n = 1 WHERE id = 3000")
+	run(t.Context(), t, b.plain, "UPDATE wallet SET n = 1 WHERE id = 3000")
 	require.ErrorContains(t, autocommit("UPDATE wallet SET n = 0")(ctx, b.db), "row wallet:3000")
 }
 
-func TestPreset2ChecksTheFormsOfPostgreSQL(t *testing.T) {
+func TestTheOverwriteCheckKnowsTheFormsOfPostgreSQL(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.NewestPostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, createWallet+`; ALTER TABLE wallet ADD doc JSONB DEFAULT '{}', ADD mail TEXT; CREATE UNIQUE INDEX ON wallet (mail) WHERE note = 0;
+	run(t.Context(), t, b.plain, createWallet+`; ALTER TABLE wallet ADD doc JSONB DEFAULT '{}', ADD mail TEXT; CREATE UNIQUE INDEX ON wallet (mail) WHERE note = 0;
 		CREATE VIEW purse AS SELECT id AS k, n AS m, 2 * n AS twice FROM wallet`)
-	w := b.usePreset2(t)
+	w := b.useDefaults(t)
 	const merge = "MERGE INTO wallet w USING (VALUES (#)) s (id) ON w.id = s.id WHEN NOT MATCHED THEN INSERT (id) VALUES (s.id) WHEN MATCHED THEN UPDATE SET "
 	for id, c := range []overwrite{
 		{load, increment, merge + "n = 101", true},
@@ -394,14 +396,14 @@ func TestPreset2ChecksTheFormsOfPostgreSQL(t *testing.T) {
 
 func TestAFailedLocalCommitLeavesTheReadsAsTheyWere(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "ALTER TABLE account ALTER CONSTRAINT account_owner_fkey DEFERRABLE INITIALLY DEFERRED")
-	b.usePreset2(t)
+	run(t.Context(), t, b.plain, "ALTER TABLE account ALTER CONSTRAINT account_owner_fkey DEFERRABLE INITIALLY DEFERRED")
+	b.useDefaults(t)
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT * FROM account")
 	require.ErrorContains(t, autocommit("UPDATE account SET n = 1, owner = 9")(ctx, b.db), "account_owner_fkey")
 	run(ctx, t, b.db, "UPDATE account SET n = 1 WHERE id = 1")
-	run(t.Context(), t, b.usual, "UPDATE account SET n = 1 WHERE id = 2")
+	run(t.Context(), t, b.plain, "UPDATE account SET n = 1 WHERE id = 2")
 	const partial = "UPDATE account SET n = COALESCE($1::int, n) WHERE id = 2"
 	_, err := b.db.ExecContext(ctx, partial, sql.NullInt64{})
 	require.NoError(t, err)
@@ -409,22 +411,22 @@ func TestAFailedLocalCommitLeavesTheReadsAsTheyWere(t *testing.T) {
 	require.ErrorIs(t, err, rm.ErrLockConflict)
 }
 
-func TestPreset2ProtectsAColumnThatWasJustAdded(t *testing.T) {
+func TestTheOverwriteCheckProtectsAColumnThatWasJustAdded(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		run(ctx, t, b.db, "SELECT * FROM account WHERE id = 1")
-		run(t.Context(), t, b.usual, "ALTER TABLE account ADD points INT DEFAULT 0")
+		run(t.Context(), t, b.plain, "ALTER TABLE account ADD points INT DEFAULT 0")
 		run(ctx, t, b.db, "SELECT points FROM account WHERE id = 1")
-		run(t.Context(), t, b.usual, "UPDATE account SET points = 5")
+		run(t.Context(), t, b.plain, "UPDATE account SET points = 5")
 		require.ErrorContains(t, autocommit("UPDATE account SET points = 1 WHERE id = 1")(ctx, b.db), "column points")
 	})
 }
 
-func TestPreset2RemembersAReadThatFollowsADebit(t *testing.T) {
+func TestTheOverwriteCheckRemembersAReadThatFollowsADebit(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+	b.use(t, datasource.Config{Counters: "account.n"})
 	const debit = "UPDATE account SET n = n - 1 WHERE id = 1"
 	ctx, end := b.begin(t)
 	defer end()

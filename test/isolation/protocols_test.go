@@ -72,7 +72,7 @@ func (b *bank) wireProtocols() []wireProtocol {
 
 func TestValuesCompareEqualOverBothProtocols(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		types := slices.Sorted(maps.Keys(randomValues[b.driver]))
 		b.compareProtocols(t, "typed", types, 10)
 		if b.driver == "mysql" { // Few values of a floating-point type are special, so these need more rows.
@@ -99,8 +99,8 @@ func (b *bank) compareProtocols(t *testing.T, table string, types []string, rowC
 	for id := range rows {
 		rows[id] = fmt.Sprintf("(%d, 1%s)", id, rows[id])
 	}
-	run(t.Context(), t, b.usual, "CREATE TABLE "+table+" (id INT PRIMARY KEY, k INT"+columns+")")
-	run(t.Context(), t, b.usual, "INSERT INTO "+table+" VALUES "+strings.Join(rows, ", "))
+	run(t.Context(), t, b.plain, "CREATE TABLE "+table+" (id INT PRIMARY KEY, k INT"+columns+")")
+	run(t.Context(), t, b.plain, "INSERT INTO "+table+" VALUES "+strings.Join(rows, ", "))
 	b.loadSaveAndRollBack(t, table, assignments[1:])
 }
 
@@ -123,7 +123,7 @@ func (b *bank) loadSaveAndRollBack(t *testing.T, table, assignments string) {
 func (b *bank) requireExactRollback(t *testing.T, table string, work func(context.Context)) {
 	binary := b.wireProtocols()[1]
 	values := func() []string {
-		return strings.Split(resultOf(b.usual.Query("SELECT * FROM "+table+binary.where+" ORDER BY id", binary.args...)), " ")
+		return strings.Split(resultOf(b.plain.Query("SELECT * FROM "+table+binary.where+" ORDER BY id", binary.args...)), " ")
 	}
 	want := values()
 	global := b.hold(t)
@@ -138,10 +138,10 @@ func TestARoundedDoubleIdentifiesItsRow(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-			b.usePreset2(t)
+			b.useDefaults(t)
 			t.Run("without a key", func(t *testing.T) {
-				run(t.Context(), t, b.usual, "CREATE TABLE prices (id DOUBLE(10,2), k INT)")
-				run(t.Context(), t, b.usual, "INSERT INTO prices VALUES (1.14, 1), (1.15, 1)")
+				run(t.Context(), t, b.plain, "CREATE TABLE prices (id DOUBLE(10,2), k INT)")
+				run(t.Context(), t, b.plain, "INSERT INTO prices VALUES (1.14, 1), (1.15, 1)")
 				b.requireExactRollback(t, "prices", func(ctx context.Context) {
 					run(ctx, t, b.db, "INSERT INTO prices VALUES (1.14, 1)")
 					run(ctx, t, b.db, insertRows("prices", 150, "-1.#, 1"))
@@ -150,13 +150,13 @@ func TestARoundedDoubleIdentifiesItsRow(t *testing.T) {
 				})
 			})
 			t.Run("as the key", func(t *testing.T) {
-				run(t.Context(), t, b.usual, "CREATE TABLE rates (id DOUBLE(10,2) PRIMARY KEY, k INT, n INT)")
-				run(t.Context(), t, b.usual, "INSERT INTO rates VALUES (1.14, 1, 0), (1.15, 1, 0)")
+				run(t.Context(), t, b.plain, "CREATE TABLE rates (id DOUBLE(10,2) PRIMARY KEY, k INT, n INT)")
+				run(t.Context(), t, b.plain, "INSERT INTO rates VALUES (1.14, 1, 0), (1.15, 1, 0)")
 				b.loadSaveAndRollBack(t, "rates", "n = 1")
 			})
 			t.Run("in the fallback", func(t *testing.T) {
-				run(t.Context(), t, b.usual, "CREATE TABLE goods (id INT PRIMARY KEY, k INT, price DOUBLE(10,2))")
-				run(t.Context(), t, b.usual, "INSERT INTO goods VALUES (1, 1, 1.14)")
+				run(t.Context(), t, b.plain, "CREATE TABLE goods (id INT PRIMARY KEY, k INT, price DOUBLE(10,2))")
+				run(t.Context(), t, b.plain, "INSERT INTO goods VALUES (1, 1, 1.14)")
 				b.useFallback(t, fallbackMode{}, datasource.Config{})
 				b.loadSaveAndRollBack(t, "goods", "price = 2")
 			})

@@ -30,12 +30,12 @@ func insertRows(table string, n int, values string) string {
 	return "INSERT INTO " + table + " VALUES " + strings.Join(rows, ", ")
 }
 
-// inEachBankAlone is like inEachBank with preset 2, for tests that measure the memory of the process.
+// inEachBankAlone is like inEachBank with the default settings, for tests that measure the memory of the process.
 func inEachBankAlone(t *testing.T, test func(t *testing.T, b *bank)) {
 	for _, s := range servers {
 		t.Run(s.name, func(t *testing.T) {
 			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-			b.usePreset2(t)
+			b.useDefaults(t)
 			test(t, b)
 		})
 	}
@@ -73,13 +73,13 @@ func (b *bank) filterByLargeValue(t *testing.T, table, columnType, expression st
 		}
 		return "UPDATE " + table + " SET data = " + strings.ReplaceAll(expression, "#", text) + " WHERE id = 1"
 	}
-	run(t.Context(), t, b.usual, "CREATE TABLE "+table+" (id INT PRIMARY KEY, n INT, data "+columnType+")")
-	run(t.Context(), t, b.usual, "INSERT INTO "+table+" VALUES (1, 0, NULL)")
+	run(t.Context(), t, b.plain, "CREATE TABLE "+table+" (id INT PRIMARY KEY, n INT, data "+columnType+")")
+	run(t.Context(), t, b.plain, "INSERT INTO "+table+" VALUES (1, 0, NULL)")
 	filter := " FROM " + table + " WHERE data IS NOT NULL"
 	for i, length := range []int{4, 5000} {
 		for _, query := range []string{"SELECT id" + filter, "SELECT max(id)" + filter} {
 			query += strings.Repeat(" AND id > 0", i) // A known query would queue for the row, and block the other writer.
-			run(t.Context(), t, b.usual, set("é", length))
+			run(t.Context(), t, b.plain, set("é", length))
 			ctx, end := b.begin(t)
 			run(ctx, t, b.db, query)
 			require.NoError(t, b.hold(t, "UPDATE "+table+" SET n = n + 1").Commit(t.Context()))
@@ -89,7 +89,7 @@ func (b *bank) filterByLargeValue(t *testing.T, table, columnType, expression st
 
 			ctx, end = b.begin(t)
 			run(ctx, t, b.db, query)
-			run(t.Context(), t, b.usual, set("è", length))
+			run(t.Context(), t, b.plain, set("è", length))
 			_, err := b.db.ExecContext(ctx, set("a", length))
 			assert.ErrorContains(t, err, "column data ", "%s, length %d", query, length)
 			end()
@@ -97,7 +97,7 @@ func (b *bank) filterByLargeValue(t *testing.T, table, columnType, expression st
 	}
 
 	const size = 2 << 20
-	run(t.Context(), t, b.usual, set("a", size))
+	run(t.Context(), t, b.plain, set("a", size))
 	ctx, end := b.begin(t)
 	defer end()
 	_, before := memoryUse()
@@ -138,8 +138,8 @@ func readLongResult(t *testing.T, rows interface {
 
 func TestALongResultStreams(t *testing.T) {
 	inEachBankAlone(t, func(t *testing.T, b *bank) {
-		run(t.Context(), t, b.usual, "CREATE TABLE items (id INT PRIMARY KEY, name VARCHAR(20))")
-		run(t.Context(), t, b.usual, insertRows("items", longRows, "#, 'row #'"))
+		run(t.Context(), t, b.plain, "CREATE TABLE items (id INT PRIMARY KEY, name VARCHAR(20))")
+		run(t.Context(), t, b.plain, insertRows("items", longRows, "#, 'row #'"))
 		query := "SELECT name, '" + strings.Repeat("x", longRowBytes) + "' AS padding FROM items ORDER BY id"
 		const write = "UPDATE account SET version = version + 1 WHERE id = 1"
 		ctx, end := b.begin(t)
@@ -163,7 +163,7 @@ func TestALongResultStreams(t *testing.T) {
 		read(func() (*sql.Rows, error) { return prepared.QueryContext(ctx) }, func() { require.NoError(t, prepared.Close()) })
 		require.NoError(t, tx.QueryRowContext(ctx, query).Scan(new(string), new(string)))
 		require.NoError(t, tx.Commit())
-		assert.Equal(t, "2", resultOf(b.usual.Query("SELECT version FROM account WHERE id = 1")))
+		assert.Equal(t, "2", resultOf(b.plain.Query("SELECT version FROM account WHERE id = 1")))
 
 		if b.driver != "sqlite" {
 			read(func() (*sql.Rows, error) { return b.db.QueryContext(ctx, query) }, func() { run(ctx, t, b.db, write) })
@@ -175,7 +175,7 @@ func TestALongResultStreams(t *testing.T) {
 }
 
 func (b *bank) streamNatively(ctx context.Context, t *testing.T, query, write string) {
-	pool, err := qiaopgx.Open(t.Context(), numberedRM(t, b.nodes[0], 2), datasource.Config{DSN: b.dsn})
+	pool, err := qiaopgx.Open(t.Context(), newRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 	require.NoError(t, err)
 	t.Cleanup(pool.Close)
 	tx, err := pool.Begin(ctx)
@@ -201,17 +201,17 @@ func (b *bank) streamNatively(ctx context.Context, t *testing.T, query, write st
 func TestAWideResultIsCheckedToItsLastRow(t *testing.T) {
 	t.Parallel()
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.usePreset2(t)
+	w := b.useDefaults(t)
 	var columns string
 	for i := range 900 {
 		columns += fmt.Sprintf(", c%d INT DEFAULT 1", i)
 	}
-	run(t.Context(), t, b.usual, "CREATE TABLE wide (id INT PRIMARY KEY"+columns+")")
-	run(t.Context(), t, b.usual, insertRows("wide (id)", 500, "#"))
+	run(t.Context(), t, b.plain, "CREATE TABLE wide (id INT PRIMARY KEY"+columns+")")
+	run(t.Context(), t, b.plain, insertRows("wide (id)", 500, "#"))
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT * FROM wide ORDER BY id")
-	run(t.Context(), t, b.usual, "UPDATE wide SET c899 = 2")
+	run(t.Context(), t, b.plain, "UPDATE wide SET c899 = 2")
 	for _, id := range []int{0, 250, 499} {
 		_, err := b.db.ExecContext(ctx, "UPDATE wide SET c899 = 3 WHERE id = ?", id)
 		assert.ErrorContains(t, err, "column c899 ")
@@ -221,14 +221,14 @@ func TestAWideResultIsCheckedToItsLastRow(t *testing.T) {
 
 func TestHiddenColumnsAndQueriesDoNotShow(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		conn, err := b.db.Conn(ctx)
 		require.NoError(t, err)
 		defer conn.Close()
 		for _, query := range []string{"SELECT name FROM owner ORDER BY 2", "SELECT * FROM owner ORDER BY id, 3 DESC", "SELECT * FROM owner ORDER BY 2 DESC, 9 + id"} {
-			assert.Contains(t, resultOf(conn.QueryContext(ctx, query)), resultOf(b.usual.Query(query)))
+			assert.Contains(t, resultOf(conn.QueryContext(ctx, query)), resultOf(b.plain.Query(query)))
 		}
 		if b.driver != "mysql" {
 			return

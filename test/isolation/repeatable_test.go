@@ -30,16 +30,16 @@ func (b *bank) repeatably(t *testing.T, retries int, fn func(context.Context) er
 
 func bankOnSQLite(t *testing.T) *bank {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	b.usePreset2(t)
+	b.useDefaults(t)
 	return b
 }
 
 func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset2(t)
+		w := b.useDefaults(t)
 		b.createFunctions(t)
 		check := func(text string, args []any, isRefused bool) {
-			want := resultOf(b.usual.QueryContext(t.Context(), text, args...))
+			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
 			assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
 				if isRefused {
 					assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)
@@ -60,8 +60,8 @@ func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
 				check(text, args, q.locks == refused)
 			}
 		}
-		run(t.Context(), t, b.usual, "CREATE TABLE entry (id INT PRIMARY KEY)")
-		run(t.Context(), t, b.usual, "INSERT INTO entry SELECT a.id + 5 * b.id + 25 * c.id + 125 * d.id FROM account a, account b, account c, account d")
+		run(t.Context(), t, b.plain, "CREATE TABLE entry (id INT PRIMARY KEY)")
+		run(t.Context(), t, b.plain, "INSERT INTO entry SELECT a.id + 5 * b.id + 25 * c.id + 125 * d.id FROM account a, account b, account c, account d")
 		for _, list := range []string{"id", "count(*)", "sum(id)"} {
 			check("SELECT "+list+" FROM entry", nil, true)
 			check("SELECT "+list+" FROM entry WHERE id > 0", nil, true)
@@ -73,7 +73,7 @@ func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
 
 func TestRepeatableReadNeverReturnsInconsistentValues(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		for way, query := range b.allWays(t, "SELECT n FROM account WHERE id = 2") {
 			assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
 				run(ctx, t, b.db, loadAccount)
@@ -95,7 +95,7 @@ func TestRepeatableReadNeverReturnsInconsistentValues(t *testing.T) {
 
 func TestRepeatableReadNoticesOnlyRelevantWriters(t *testing.T) {
 	b := bankOnSQLite(t)
-	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+	b.use(t, datasource.Config{Counters: "account.n"})
 	const debit = "UPDATE account SET n = n - 1 WHERE id = 3"
 	twin := openBank(t, testDatabase{"twin", "sqlite", testenv.SQLite(t)}, b.nodes[0])
 	for name, c := range map[string]struct {
@@ -109,13 +109,13 @@ func TestRepeatableReadNoticesOnlyRelevantWriters(t *testing.T) {
 		"another database":                   {loadAccount, func(context.Context) error { return twin.hold(t, updateAccount).Commit(t.Context()) }, nil},
 		"its own write":                      {loadAccount, func(ctx context.Context) error { return inAutocommit(debit+";"+loadAccount+";"+debit)(ctx, b.db) }, nil},
 		"WithGlobalLocks": {loadAccount, func(context.Context) error {
-			return inAutocommit(updateAccount)(datasource.WithGlobalLocks(t.Context()), b.usual)
+			return inAutocommit(updateAccount)(datasource.WithGlobalLocks(datasource.AllowLocal(t.Context())), b.usual)
 		}, tm.ErrLockConflict},
 		"a debit under WithGlobalLocks": {loadAccount, func(context.Context) error {
-			return inAutocommit(debit)(datasource.WithGlobalLocks(t.Context()), b.usual)
+			return inAutocommit(debit)(datasource.WithGlobalLocks(datasource.AllowLocal(t.Context())), b.usual)
 		}, tm.ErrLockConflict},
 		"a program without Qiao": {loadAccount, func(ctx context.Context) error {
-			run(t.Context(), t, b.usual, debit)
+			run(t.Context(), t, b.plain, debit)
 			return inAutocommit(debit)(ctx, b.db)
 		}, tm.ErrLockConflict},
 		"an inner transaction": {loadAccount, func(ctx context.Context) error {
@@ -156,7 +156,7 @@ func TestOnlyOneOfTwoSkewedTransactionsCommits(t *testing.T) {
 
 func TestARepeatableAuditOfBusyRowsDoesNotStarve(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.useNumbered(t, 2, datasource.Config{BusyWait: patience})
+		b.use(t, datasource.Config{BusyWait: patience})
 		defer b.keepWriting(t, func(int64) string {
 			return "UPDATE account SET n = n - 1 WHERE id = 1;UPDATE account SET n = n + 1 WHERE id = 3"
 		})()
@@ -219,7 +219,7 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 		"no middleware":              callPlain,
 		"a receipt without the note": callStarter,
 		"a query by an older SDK":    func(ctx context.Context) error { return callOlder(datasource.AllowDirty(ctx)) },
-		"no preset":                  func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.usual) },
+		"without CommittedReads":     func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.unprotected(t)) },
 		"an answer of 404":           serve(http.NotFoundHandler()),
 		"a load without the context": func(ctx context.Context) error {
 			require.NoError(t, query(t.Context()))
@@ -246,7 +246,7 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 
 func TestRepeatableReadRefusesQueriesUnderXA(t *testing.T) {
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
-	b.useNumbered(t, 2, datasource.Config{Mode: datasource.XA})
+	b.use(t, datasource.Config{Mode: datasource.XA})
 	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
 		assert.ErrorIs(t, b.db.QueryRowContext(ctx, loadAccount).Scan(new(int)), tm.ErrCannotValidate)
 		assert.Equal(t, "300", resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), loadAccount)))
@@ -257,7 +257,7 @@ func TestRepeatableReadRefusesQueriesUnderXA(t *testing.T) {
 
 func TestRepeatableReadCoversTheSubqueriesOfWrites(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset2(t)
+		b.useDefaults(t)
 		assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error {
 			run(ctx, t, b.db, "UPDATE account SET n = 0 WHERE id = 1 AND NOT EXISTS (SELECT 1 FROM owner WHERE name = 'cho')")
 			b.commit(t, "INSERT INTO owner VALUES (3, 'cho')")
@@ -268,18 +268,18 @@ func TestRepeatableReadCoversTheSubqueriesOfWrites(t *testing.T) {
 
 func TestRepeatableReadAcceptsItsOwnDebitInASnapshot(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
+	b.use(t, datasource.Config{Counters: "account.n"})
 	debitAndRead := inTx(sql.LevelRepeatableRead, "UPDATE account SET n = n - 1 WHERE id = 3", loadAccount)
 	assert.NoError(t, b.repeatably(t, 3, func(ctx context.Context) error { return debitAndRead(ctx, b.db) }))
 }
 
 func TestRepeatableReadRetriesAnUpdateThatMeetsANewRow(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	b.usePreset2(t)
+	b.useDefaults(t)
 	// Row 3 begins to match after the first call, as if another session had inserted it just before the UPDATE.
-	run(t.Context(), t, b.usual, "CREATE SEQUENCE calls")
-	run(t.Context(), t, b.usual, "CREATE FUNCTION late(id INT) RETURNS BOOL LANGUAGE sql AS $$ SELECT id <> 3 OR nextval('calls') > 1 $$")
+	run(t.Context(), t, b.plain, "CREATE SEQUENCE calls")
+	run(t.Context(), t, b.plain, "CREATE FUNCTION late(id INT) RETURNS BOOL LANGUAGE sql AS $$ SELECT id <> 3 OR nextval('calls') > 1 $$")
 	update := inLocalTx("INSERT INTO owner VALUES (3, 'cho');UPDATE account SET n = 0 WHERE late(id)")
 	assert.NoError(t, b.repeatably(t, 1, func(ctx context.Context) error { return update(datasource.AllowDirty(ctx), b.db) }))
-	assert.Equal(t, "0", resultOf(b.usual.Query("SELECT n FROM account WHERE id = 1")))
+	assert.Equal(t, "0", resultOf(b.plain.Query("SELECT n FROM account WHERE id = 1")))
 }

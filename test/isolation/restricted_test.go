@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
@@ -42,10 +43,10 @@ func (b *bank) newUser(t *testing.T, grants ...string) string {
 		cfg.User, cfg.Passwd = user, "secret"
 		dsn = cfg.FormatDSN()
 	}
-	run(t.Context(), t, b.usual, create)
-	t.Cleanup(func() { assert.NoError(t, inAutocommit(drop)(context.Background(), b.usual)) })
+	run(t.Context(), t, b.plain, create)
+	t.Cleanup(func() { assert.NoError(t, inAutocommit(drop)(context.Background(), b.plain)) })
 	for _, grant := range append(grants, "SELECT ON undo_log") {
-		run(t.Context(), t, b.usual, "GRANT "+grant+" TO "+user)
+		run(t.Context(), t, b.plain, "GRANT "+grant+" TO "+user)
 	}
 	return dsn
 }
@@ -81,7 +82,7 @@ func TestRestrictedReadersAreProtectedOrToldWhy(t *testing.T) {
 			"only of a view": {b.newUser(t, "SELECT"+showView+" ON owned"), ofView, onMySQL("privileges")},
 		} {
 			b.dsn = c.dsn
-			w := b.usePreset2(t)
+			w := b.useDefaults(t)
 			got := b.readBesideRollback(t, b.db, c.query)
 			if c.reason == "" {
 				assert.Equal(t, "100", got, name)
@@ -97,7 +98,7 @@ func TestRestrictedReadersAreProtectedOrToldWhy(t *testing.T) {
 func TestAReadOnlySessionDoesNotWeakenLaterWrites(t *testing.T) {
 	b := openBank(t, testDatabase{"MySQL", "mysql", testenv.MySQL(t)}, servertest.Start(t))
 	b.dsn = b.newUser(t, "SELECT, INSERT, UPDATE ON *", "DELETE ON undo_log")
-	w := b.usePreset2(t)
+	w := b.useDefaults(t)
 	conn, err := b.db.Conn(t.Context())
 	require.NoError(t, err)
 	defer conn.Close()
@@ -110,7 +111,7 @@ func TestAReadOnlySessionDoesNotWeakenLaterWrites(t *testing.T) {
 
 	// The read-only session is the first to check a writer's definition after a trigger was added.
 	run(ctx, t, b.db, "UPDATE owner SET name = 'amy' WHERE id = 9")
-	run(t.Context(), t, b.usual, "CREATE TRIGGER noted AFTER UPDATE ON owner FOR EACH ROW INSERT INTO keyless VALUES (1)")
+	run(t.Context(), t, b.plain, "CREATE TRIGGER noted AFTER UPDATE ON owner FOR EACH ROW INSERT INTO keyless VALUES (1)")
 	assert.Equal(t, "bob", resultOf(conn.QueryContext(ctx, "SELECT name FROM owner WHERE id = 2")))
 	assert.ErrorIs(t, inAutocommit("UPDATE owner SET name = 'eve' WHERE id = 1")(ctx, b.db), datasource.ErrUnsupported)
 	assert.Empty(t, w.take())
@@ -155,11 +156,11 @@ func TestAFaultWhileReadingADefinitionDoesNotUnprotectAQuery(t *testing.T) {
 	cfg, err := mysql.ParseDSN(b.newUser(t, "ALL ON *"))
 	require.NoError(t, err)
 	cfg.InterpolateParams = true
-	for preset := 1; preset <= 2; preset++ {
+	for name, c := range map[string]rm.Coordinator{"checked": newRM(t, b.nodes[0]), "fallback": untracked{Coordinator: newRM(t, b.nodes[0])}} {
 		faulty := new(faultyConnector)
 		faulty.Connector, err = mysql.NewConnector(cfg)
 		require.NoError(t, err)
-		connector, err := datasource.Wrap(t.Context(), numberedRM(t, b.nodes[0], preset), faulty, datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: patience})
+		connector, err := datasource.Wrap(t.Context(), c, faulty, datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: patience})
 		require.NoError(t, err)
 		db := sql.OpenDB(connector)
 		for _, fault := range []queryFault{
@@ -167,7 +168,7 @@ func TestAFaultWhileReadingADefinitionDoesNotUnprotectAQuery(t *testing.T) {
 			{"SHOW GRANTS", noBackend}, {"SHOW SESSION STATUS", outOfResources},
 		} {
 			faulty.fault.Store(&fault)
-			assert.Contains(t, b.readBesideRollback(t, db, firstBalance), "injected", "preset %d: %v", preset, fault)
+			assert.Contains(t, b.readBesideRollback(t, db, firstBalance), "injected", "%s: %v", name, fault)
 		}
 		faulty.fault.Store(&queryFault{"EXPLAIN DELETE", readOnlyServer})
 		assert.Equal(t, "100", b.readBesideRollback(t, db, firstBalance))

@@ -51,6 +51,14 @@ func (p testDatabase) create(t testing.TB, tables ...string) {
 	require.NoError(t, db.Close())
 }
 
+// openPlain opens a pool that bypasses Qiao.
+func (p testDatabase) openPlain(t testing.TB) *sql.DB {
+	db, err := sql.Open(p.driver, p.dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, db.Close()) })
+	return db
+}
+
 // service is a process of an application: a client with its databases.
 type service struct {
 	client *client.Client

@@ -140,7 +140,7 @@ func (r *rivals) claimInEachSpelling(exec execFunc) {
 }
 
 func (r *rivals) mustExec(exec execFunc, statement string) {
-	_, err := exec(r.Context(), statement)
+	_, err := exec(datasource.AllowLocal(r.Context()), statement)
 	require.NoError(r, err, statement)
 }
 
@@ -183,21 +183,18 @@ func TestAnImpossibleKeyDoesNotHideTheOthers(t *testing.T) {
 
 func TestAKeyThatCannotBeConvertedKeepsTheStatementsResult(t *testing.T) {
 	withRivals(t, datasource.Config{}, func(r *rivals) {
-		db, err := datasource.Open(r.Context(), presetRM(r.T, r.node), datasource.Config{Driver: r.driver, DSN: r.dsn})
-		require.NoError(r, err)
-		defer db.Close()
 		r.mustExec(r.execSQL, "CREATE TABLE visit (id INT PRIMARY KEY, day DATE UNIQUE, fee DECIMAL(4,2) UNIQUE, code VARCHAR(2) UNIQUE)")
 		conditions := []string{"id = 99999999999", "id = 'x'", "day = '2026-13-45'", "day = ''", "fee = 1000", "fee = '1e9'", "code = 'too long'"}
 		for _, condition := range conditions {
 			statement := "DELETE FROM visit WHERE " + condition
-			_, want := r.db.Exec(statement)
+			_, want := r.plain.Exec(statement)
 			v := r.begin()
-			_, err := db.ExecContext(v.ctx, statement)
+			_, err := r.db.ExecContext(v.ctx, statement)
 			require.Equal(r, want == nil, err == nil, "%s: %v instead of %v", condition, err, want)
 			if want != nil {
 				continue
 			}
-			tx, err := db.BeginTx(v.ctx, nil)
+			tx, err := r.db.BeginTx(v.ctx, nil)
 			require.NoError(r, err)
 			for range 2 {
 				_, err = tx.ExecContext(v.ctx, statement)
@@ -216,10 +213,10 @@ func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 			cases = append(cases, [3]string{"DATE", "'2026-01-02'", "'2026-01-02 10:00:00'"}, [3]string{"BINARY(3)", "'a'", "'a'"},
 				[3]string{"DATETIME", "'2026-01-02'", "'2026-01-02 00:00:00.1'"})
 		}
-		b.usePreset(t, datasource.Config{LockWait: 1})
+		b.use(t, datasource.Config{LockWait: 1})
 		for i, c := range cases {
-			run(t.Context(), t, b.usual, fmt.Sprintf("CREATE TABLE t%d (k %s PRIMARY KEY, n INT)", i, c[0]))
-			run(t.Context(), t, b.usual, fmt.Sprintf("INSERT INTO t%d VALUES (%s, 0)", i, c[1]))
+			run(t.Context(), t, b.plain, fmt.Sprintf("CREATE TABLE t%d (k %s PRIMARY KEY, n INT)", i, c[0]))
+			run(t.Context(), t, b.plain, fmt.Sprintf("INSERT INTO t%d VALUES (%s, 0)", i, c[1]))
 			holder := b.hold(t, fmt.Sprintf("UPDATE t%d SET n = 1", i))
 			ctx, end := b.begin(t)
 			assert.Empty(t, resultOf(b.db.QueryContext(ctx, fmt.Sprintf("SELECT n FROM t%d WHERE k = %s", i, c[2]))), c)
@@ -234,7 +231,7 @@ func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 // conflict with the locks of this release.
 func TestAMissingRowIsLockedInBothSpellings(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	run(t.Context(), t, b.usual, "CREATE TABLE u (k UUID PRIMARY KEY)")
+	run(t.Context(), t, b.plain, "CREATE TABLE u (k UUID PRIMARY KEY)")
 	const key = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"
 	ctx, end := b.begin(t)
 	defer end()

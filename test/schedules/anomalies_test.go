@@ -23,13 +23,13 @@ type anomaly struct {
 }
 
 // anomalies lists all known anomalies. A schedule fails if it differs from plain transactions for any other reason.
-var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, endedWait, lastAttempt, unprovenWait, lateInsert}
+var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, unprovenWait, lateInsert}
 
 var plainRead = &anomaly{
-	text: "Without a preset or `LockReads`, a plain `SELECT` or a subquery sees undecided values.",
+	text: "With `Without: client.CommittedReads`, a plain `SELECT` or a subquery sees undecided values, unless you set `LockReads`.",
 	witness: func(s *server) *scenario {
 		sc := pair(s.kind("update"), s.kind("select"), byKey, 0)
-		sc.settings.lockReads = false
+		sc.settings.reads = unprotectedReads
 		return sc.at(s, autocommit, defaultLevel)
 	},
 }
@@ -55,24 +55,24 @@ var otherRow = &anomaly{
 }
 
 var shortLock = &anomaly{
-	text: "A row that a transaction has missed, skipped or only read with `FOR UPDATE` is free again when the local transaction ends. " +
-		"Other transactions may then change the row before the global transaction ends.",
+	text: "A row that a transaction has missed or skipped is free again when the local transaction ends. " +
+		"Other transactions may then change the row before the global transaction ends. " +
+		"With `Without: client.CommittedReads`, the same holds for a row that it has only read with `FOR UPDATE`.",
 	witness: func(s *server) *scenario {
-		readThenWrite := program{"lock, then write in another local transaction", func(s *session) {
-			n := s.step("SELECT n FROM product WHERE id = :id FOR UPDATE").first
-			s.step("UPDATE product SET n = " + n + " + 1 WHERE id = :id")
-		}}
-		return scenario{setup: oneRow, mirrored: true, programs: []program{readThenWrite, readThenWrite}}.at(s, autocommit, defaultLevel)
+		sc := scenario{setup: oneRow, mirrored: true, programs: []program{lockThenWrite, lockThenWrite}, settings: settings{reads: unprotectedReads}}
+		return sc.at(s, autocommit, defaultLevel)
 	},
 }
 
 var lockedByRead = &anomaly{
 	text: "Under `LockReads`, a plain `SELECT` also locks its rows in the database, so another query's `SKIP LOCKED` skips them.",
 	explains: func(sc *scenario, _ run) bool {
-		return sc.settings.lockReads && strings.Contains(sc.programNames(), "skip locked")
+		return sc.settings.reads == lockReads && strings.Contains(sc.programNames(), "skip locked")
 	},
 	witness: func(s *server) *scenario {
-		return pair(s.kind("select"), s.kind("skip locked"), byKey, 0).at(s, first, defaultLevel)
+		sc := pair(s.kind("select"), s.kind("skip locked"), byKey, 0)
+		sc.settings.reads = lockReads
+		return sc.at(s, first, defaultLevel)
 	},
 }
 
@@ -85,36 +85,6 @@ var pendingDebit = &anomaly{
 		debit := statements("debit returning", "UPDATE product SET n = n - 1 WHERE id = :id AND n >= 1 RETURNING n")
 		sc := scenario{setup: twoInStock, mirrored: true, programs: []program{debit, debit}, settings: settings{counters: true}}
 		return sc.at(s, autocommit, defaultLevel)
-	},
-}
-
-var endedWait = &anomaly{
-	text: "If the wait for a row's holder times out or would deadlock, the statement answers from the undecided row, with a warning. " +
-		"The same happens to a later statement whose own database lock keeps the holder from rolling back. " +
-		"A statement has such a lock after it has missed a counter's row, or has waited in the database for the holder's local transaction.",
-	explains: func(sc *scenario, r run) bool {
-		return r.warning != "" && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
-	},
-	witness: func(s *server) *scenario {
-		// Each transaction takes one row, and then finds that the other transaction has taken the second row.
-		take := func(name, one, other string) program {
-			return statements(name, "UPDATE product SET n = 0 WHERE id = "+one+" AND n > 0", "UPDATE product SET n = 0 WHERE id = "+other+" AND n > 0")
-		}
-		sc := scenario{setup: twoRows, mirrored: true, programs: []program{take("take both", ":id", ":otherid"), take("take both in reverse", ":otherid", ":id")}}
-		return sc.at(s, autocommit, defaultLevel)
-	},
-}
-
-var lastAttempt = &anomaly{
-	text: "On PostgreSQL, a later statement cannot run again if it has failed, reads from a snapshot, or has already written. " +
-		"If AT cannot show with a query that the answer is wrong, the answer stands, with a warning. " +
-		"This affects a violated `CHECK`, a condition that calls a function, and a `WITH` clause that writes.",
-	explains: func(_ *scenario, r run) bool { return strings.Contains(r.warning, "cannot run again") },
-	witness: func(s *server) *scenario {
-		if s != postgreSQL {
-			return nil
-		}
-		return pair(s.kind("update"), s.kind("with delete"), byKey, 0).at(s, later, otherDefault)
 	},
 }
 
@@ -136,12 +106,12 @@ var unprovenWait = &anomaly{
 var lateInsert = &anomaly{
 	text: "On PostgreSQL under `REPEATABLE READ`, a query that locks its rows can show a transaction's update, " +
 		"and lack a row that the same transaction has inserted after the snapshot began. " +
-		"Preset 2 prevents that for a plain query that is the first statement of its local transaction.",
+		"Unless you set `LockReads`, this cannot happen to a plain query that is the first statement of its local transaction.",
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
 			return nil
 		}
-		return fracturedReads(1)[1].at(s, later, otherDefault)
+		return fracturedReads(lockReads)[1].at(s, later, otherDefault)
 	},
 }
 
@@ -160,21 +130,21 @@ func witnesses(s *server) (all []*scenario) {
 func explainingAnomaly(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
 	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
-	locksReads := sc.settings.preset < 2 || sc.settings.sharedStore
-	keepsSnapshot := isLater || sc.settings.preset < 2
+	locksReads := sc.settings.reads == lockReads || sc.settings.sharedStore
+	keepsSnapshot := isLater || sc.settings.reads == lockReads
 	switch {
 	case sc.insertsLater && keepsSnapshot && locksReads && s == postgreSQL && sc.level == sql.LevelRepeatableRead:
 		return lateInsert
-	case sc.strict, sc.noLostUpdate, !locksReads:
+	case sc.strict, sc.noLostUpdate:
 		return nil
 	case sc.witnessOf != nil:
 		admitted = []*anomaly{sc.witnessOf}
 	case sc.unnamed:
 		admitted = append(admitted, unnamedRow)
+	case sc.hasPlainRead && !locksReads:
+		return nil
 	case isLater && s == postgreSQL:
-		admitted = append(admitted, endedWait, lastAttempt, unprovenWait)
-	case isLater:
-		admitted = append(admitted, endedWait)
+		admitted = append(admitted, unprovenWait)
 	}
 	for _, a := range admitted {
 		if a.explains == nil || a.explains(sc, r) {

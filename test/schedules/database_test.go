@@ -50,12 +50,23 @@ var (
 	servers = []*server{mariaDB, mySQL, postgreSQL}
 )
 
+// readMode says how a data source protects plain queries. Its value appears in the names of scenarios.
+type readMode string
+
+const (
+	committedReads   readMode = "" // the default
+	lockReads        readMode = "LockReads"
+	unprotectedReads readMode = "without CommittedReads"
+)
+
+// protectedReads lists the modes in which a plain query must not return an undecided value.
+var protectedReads = []readMode{committedReads, lockReads}
+
 // settings configure a data source.
 type settings struct {
 	// otherDefault makes the server's second level the default of its sessions.
-	otherDefault, lockReads, counters, scripts, native bool
-	// preset, unless it is 0, replaces lockReads with that preset's rule for reads, and enables DecidedAnswers.
-	preset int
+	otherDefault, counters, scripts, native bool
+	reads                                   readMode
 	// sharedStore makes the coordinator reply like a node that shares its store with other nodes.
 	sharedStore bool
 }
@@ -238,18 +249,17 @@ func (d *database) serviceWith(with settings) *service {
 	}
 	d.closeService()
 	quiet := slog.New(slog.DiscardHandler)
-	cfg := client.Config{Addresses: []string{d.coordinatorAddress}, ApplicationID: "shop", Logger: quiet}
-	if with.preset > 0 {
-		cfg.Preset = with.preset
-		cfg.Without = ^(client.LockedReads | client.CommittedReads | client.DecidedAnswers)
-	}
-	c, err := client.Open(d.t.Context(), cfg)
+	c, err := client.Open(d.t.Context(), client.Config{Addresses: []string{d.coordinatorAddress}, ApplicationID: "shop", Logger: quiet})
 	require.NoError(d.t, err)
 	s := &service{settings: with, client: c, coordinator: &coordinator{Coordinator: c.RM(), sharedStore: with.sharedStore}}
 	d.service = s
 	config := datasource.Config{Driver: d.server.driver, DSN: d.dsnWith(with), LockWait: patience, Log: quiet}
-	if with.lockReads && with.preset == 0 {
+	switch with.reads {
+	case lockReads:
 		config.Isolation = datasource.LockReads
+	case unprotectedReads:
+		config.Without = client.CommittedReads
+	case committedReads:
 	}
 	if with.counters {
 		config.Counters = "product.n"

@@ -24,7 +24,7 @@ func audit(name, query string) program {
 }
 
 // fracturedReads returns a scenario for each way in which the second branch can affect the query.
-func fracturedReads(preset int) (all []scenario) {
+func fracturedReads(reads readMode) (all []scenario) {
 	const debit = "UPDATE product SET n = n - 1 WHERE id = :id"
 	sum := audit("sum of two rows", "SELECT sum(n) FROM product WHERE id IN (:id, :otherid)")
 	for _, sc := range []scenario{
@@ -40,7 +40,7 @@ func fracturedReads(preset int) (all []scenario) {
 	} {
 		sc.mirrored = true
 		sc.strict = true
-		sc.settings = settings{lockReads: true, preset: preset}
+		sc.settings = settings{reads: reads}
 		all = append(all, sc)
 	}
 	return all
@@ -48,10 +48,10 @@ func fracturedReads(preset int) (all []scenario) {
 
 // fractures returns the scenarios of fracturedReads in each shape.
 func fractures(s *server) (all []*scenario) {
-	for _, sc := range slices.Concat(fracturedReads(1), fracturedReads(2)) {
+	for _, sc := range slices.Concat(fracturedReads(lockReads), fracturedReads(committedReads)) {
 		all = append(all, inEachShape(s, sc)...)
 	}
-	for _, sc := range fracturedReads(2) { // The fallback locks the rows of a counter after the query has run.
+	for _, sc := range fracturedReads(committedReads) { // The fallback locks the rows of a counter after the query has run.
 		sc.settings.sharedStore, sc.settings.counters = true, true
 		all = append(all, sc.at(s, autocommit, defaultLevel), sc.at(s, first, defaultLevel), sc.at(s, first, otherDefault))
 	}

@@ -24,6 +24,10 @@ var (
 	}}
 	countInSubquery = statements("count the items in a subquery",
 		"UPDATE cart SET n = (SELECT count(*) FROM item WHERE item.n = :id) WHERE id = :id")
+	lockThenWrite = program{"lock, then write in another local transaction", func(s *session) {
+		n := s.step("SELECT n FROM product WHERE id = :id FOR UPDATE").first
+		s.step("UPDATE product SET n = " + n + " + 1 WHERE id = :id")
+	}}
 	lockThenCount = program{"lock the cart, then count", func(s *session) {
 		s.step("UPDATE cart SET n = n + 1 WHERE id = :id")
 		s.then("UPDATE cart SET n = " + s.step("SELECT count(*) FROM item WHERE item.n = :id").first + " WHERE id = :id")
@@ -63,18 +67,18 @@ func handWritten(s *server) (all []*scenario) {
 		add(uuidKey.pair(s.kind("delete"), s.kind("update")), defaultLevel, autocommit)
 	}
 
-	// Under each preset, a query reads an undecided row, and a program loads and saves a row.
-	for preset := 1; preset <= 2; preset++ {
+	// In each read mode, a query reads an undecided row, and a program loads and saves a row.
+	for _, reads := range protectedReads {
 		missedRead := dateKey.pair(s.kind("delete"), s.kind("select"))
-		missedRead.settings.preset = preset
+		missedRead.settings.reads = reads
 		add(missedRead, defaultLevel, autocommit)
 		dirtyRead := pair(s.kind("insert"), s.kind("select"), byUnique, 0)
-		dirtyRead.settings.preset = preset
+		dirtyRead.settings.reads = reads
 		add(dirtyRead, defaultLevel, autocommit, later)
-		add(saving(preset, saveAtOnce, s.kind("update").program(byKey)), defaultLevel, autocommit)
+		add(saving(reads, saveAtOnce, s.kind("update").program(byKey)), defaultLevel, autocommit)
 	}
 
-	for _, sc := range fracturedReads(2) {
+	for _, sc := range fracturedReads(committedReads) {
 		add(sc, defaultLevel, autocommit)
 		if sc.insertsLater && s == postgreSQL {
 			add(sc, otherDefault, later)
@@ -97,6 +101,26 @@ func handWritten(s *server) (all []*scenario) {
 		setup: "INSERT INTO product VALUES (:otherid, NULL, 8, 1);"}, defaultLevel, autocommit, first)
 	both := statements("update two rows", "UPDATE product SET n = n - 1 WHERE id IN (:id, :otherid) AND n >= 1")
 	add(scenario{programs: []program{s.kind("update").program(byKey), both}, setup: twoRows, mirrored: true}, defaultLevel, autocommit)
+
+	// Each transaction takes one row, and then finds that the other transaction has taken the second row. Waiting would
+	// deadlock.
+	take := func(name, one, other string) program {
+		return statements(name, "UPDATE product SET n = 0 WHERE id = "+one+" AND n > 0", "UPDATE product SET n = 0 WHERE id = "+other+" AND n > 0")
+	}
+	crossing := []program{take("take both", ":id", ":otherid"), take("take both in reverse", ":otherid", ":id")}
+	add(scenario{programs: crossing, setup: twoRows, mirrored: true}, defaultLevel, autocommit)
+
+	// A statement misses an undecided row, and cannot run again.
+	if s == postgreSQL {
+		add(pair(s.kind("update"), s.kind("with delete"), byKey, 0), otherDefault, later)
+	}
+
+	// A locking query joins a row that an undecided transaction has deleted or changed.
+	add(pair(s.kind("delete"), s.kind("join for update"), byKey, 0), defaultLevel, autocommit)
+	add(pair(s.kind("update"), s.kind("join for update in reverse"), byUnique, 0), defaultLevel, autocommit, later)
+
+	// A locking query keeps its row until the global transaction ends.
+	add(scenario{programs: []program{lockThenWrite, lockThenWrite}, setup: oneRow, mirrored: true}, defaultLevel, autocommit)
 
 	// A third transaction takes the row as soon as its holder has rolled back.
 	for _, sc := range []scenario{twice("update", byKey), twice(skip, byUnique)} {

@@ -22,8 +22,8 @@ var (
 )
 
 // saving returns a scenario in which no update may be lost.
-func saving(preset int, one, other program) scenario {
-	return scenario{programs: []program{one, other}, setup: twoInStock, mirrored: true, noLostUpdate: true, settings: settings{lockReads: true, preset: preset}}
+func saving(reads readMode, one, other program) scenario {
+	return scenario{programs: []program{one, other}, setup: twoInStock, mirrored: true, noLostUpdate: true, settings: settings{reads: reads}}
 }
 
 // saves returns the scenarios in which a program loads a row and saves it, while another program changes that row.
@@ -32,13 +32,11 @@ func saves(s *server) (all []*scenario) {
 	for _, programs := range [][2]program{
 		{saveAtOnce, saveAtOnce}, {saveLater, saveAtOnce}, {saveAtOnce, update}, {update, saveAtOnce}, {update, saveLater}, {saveFirstLoad, update},
 	} {
-		for preset := 1; preset <= 2; preset++ {
-			all = append(all, inEachShape(s, saving(preset, programs[0], programs[1]))...)
+		for _, reads := range protectedReads {
+			all = append(all, inEachShape(s, saving(reads, programs[0], programs[1]))...)
 		}
 	}
-	return slices.DeleteFunc(all, func(sc *scenario) bool {
-		return sc.settings.counters && (sc.settings.preset == 1 || sc.settings.sharedStore)
-	})
+	return all
 }
 
 // refusesWithoutNeed reports whether an overwrite was refused although no other transaction has committed. Counters are

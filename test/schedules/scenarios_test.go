@@ -22,6 +22,8 @@ type scenario struct {
 	// unnamed means that the statements do not identify their row by a key. strict means that the scenario admits no
 	// anomaly at all.
 	unnamed, strict bool
+	// hasPlainRead means that one of a pair's statements is a plain query, so the read mode matters.
+	hasPlainRead bool
 	// noLostUpdate means that the outcome must match a serial order, even though plain transactions could lose an
 	// update.
 	noLostUpdate bool
@@ -56,9 +58,8 @@ func (sc *scenario) String() string {
 		set  bool
 		name string
 	}{
-		{sc.levelByBeginTx, "by BeginTx"}, {sc.setup == noRow, "no row"}, {sc.settings.lockReads && sc.settings.preset == 0, "LockReads"},
+		{sc.levelByBeginTx, "by BeginTx"}, {sc.setup == noRow, "no row"}, {sc.settings.reads != committedReads, string(sc.settings.reads)},
 		{sc.settings.counters, "counters"}, {sc.settings.native, "batches"}, {sc.settings.sharedStore, "shared store"},
-		{sc.settings.preset > 0, fmt.Sprint("preset ", sc.settings.preset)},
 	} {
 		if option.set {
 			parts = append(parts, option.name)
@@ -96,7 +97,7 @@ func pair(one, other kind, by *addressing, variant int) scenario {
 	if one.inserts() && (!one.upserts() || variant%2 == 0) {
 		sc.setup = noRow
 	}
-	sc.settings.lockReads = one.isPlainRead() || other.isPlainRead()
+	sc.hasPlainRead = one.isPlainRead() || other.isPlainRead()
 	sc.settings.scripts = one.isScript() || other.isScript()
 	sc.unnamed = by == byCondition
 	return sc
@@ -117,7 +118,9 @@ func generated(s *server) (all []*scenario) {
 	for i, one := range kinds {
 		for j, other := range kinds {
 			for k, by := range addressings {
-				add(pair(one, other, by, i+j+k).at(s, shapes[(i+j+k)%3], levelChoices[(i+2*j+2*k)%3]))
+				for _, sc := range inEachReadMode(pair(one, other, by, i+j+k)) {
+					add(sc.at(s, shapes[(i+j+k)%3], levelChoices[(i+2*j+2*k)%3]))
+				}
 			}
 		}
 	}
@@ -126,33 +129,30 @@ func generated(s *server) (all []*scenario) {
 	for _, holder := range []string{"insert", "update", "delete"} {
 		for _, other := range kinds {
 			for _, by := range []*addressing{byKey, byUnique} {
-				for _, sc := range inEachShape(s, pair(s.kind(holder), other, by, 0)) {
-					add(sc)
+				for _, variant := range inEachReadMode(pair(s.kind(holder), other, by, 0)) {
+					for _, sc := range inEachShape(s, variant) {
+						add(sc)
+					}
 				}
 			}
 		}
 	}
-	return all
+	return slices.DeleteFunc(all, func(sc *scenario) bool { // a checked query sees the pending debits of a counter
+		return sc.settings.counters && sc.hasPlainRead && sc.settings.reads == committedReads
+	})
 }
 
-// underPreset repeats, under each preset, the scenarios in which a plain query reads a held row. Each preset protects
-// such a query in its own way.
-func underPreset(s *server) (all []*scenario) {
-	for _, holder := range []string{"insert", "update", "delete"} {
-		for _, other := range kindsOf(s) {
-			if !other.isPlainRead() {
-				continue
-			}
-			for _, by := range []*addressing{byKey, byUnique} {
-				sc := pair(s.kind(holder), other, by, 0)
-				for preset := 1; preset <= 2; preset++ {
-					sc.settings.preset = preset
-					all = append(all, inEachShape(s, sc)...)
-				}
-			}
-		}
+// inEachReadMode returns a variant of a pair for each way to protect its plain query. A pair without a plain query has
+// one variant.
+func inEachReadMode(sc scenario) (all []scenario) {
+	if !sc.hasPlainRead {
+		return []scenario{sc}
 	}
-	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // a query sees the pending debits of a counter
+	for _, reads := range protectedReads {
+		sc.settings.reads = reads
+		all = append(all, sc)
+	}
+	return all
 }
 
 // inEachShape returns variants of a scenario for each shape: at both isolation levels, with counters, in batches of the

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // selected returns the scenarios that the flags ask for, grouped by their settings.
 func selected(t *testing.T, s *server) []*scenario {
-	all := slices.Concat(generated(s), underPreset(s), respelled(s), saves(s), fractures(s))
+	all := slices.Concat(generated(s), respelled(s), saves(s), fractures(s))
 	if *only == "" && *sample > 0 {
 		rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		all = all[:min(*sample, len(all))]

@@ -12,7 +12,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -54,7 +53,7 @@ type result struct {
 	answers   []string
 	// refused means that AT cannot run one of the statements under the scenario's settings.
 	refused bool
-	// staleWrite means that preset 2 has refused one of the transaction's overwrites.
+	// staleWrite means that AT has refused one of the transaction's overwrites.
 	staleWrite bool
 	// err is an error that the test does not expect.
 	err error
@@ -74,7 +73,8 @@ func (s *session) run(p program, on *service) {
 	if on == nil {
 		s.openPlain()
 	} else {
-		s.openGlobal(on)
+		cancel := s.openGlobal(on)
+		defer cancel()
 		defer on.coordinator.actors.Delete(s.global.XID())
 	}
 	p.run(s)
@@ -90,16 +90,18 @@ func (s *session) openPlain() {
 	}
 }
 
-func (s *session) openGlobal(on *service) {
+func (s *session) openGlobal(on *service) context.CancelFunc {
 	var err error
 	s.global, err = on.client.TM().Begin(s.ctx, tm.Options{Name: s.name, Timeout: 2 * patience})
 	s.check(err)
 	on.coordinator.actors.Store(s.global.XID(), s.actor)
-	s.ctx = hazard.NewContext(xid.NewContext(s.ctx, s.global.XID()), &s.warnings)
+	bound, cancel := s.global.Bind(s.ctx)
+	s.ctx = hazard.NewContext(bound, &s.warnings)
 	s.conn = &sqlConn{db: on.db}
 	if on.pool != nil {
 		s.conn = &batchConn{pool: on.pool, filler: s.db.withLiterals(filler, s.who)}
 	}
+	return cancel
 }
 
 // filler is a write that changes nothing, to a row that no other transaction uses.

@@ -72,13 +72,7 @@ func respelled(s *server) (all []*scenario) {
 			continue
 		}
 		for j, names := range pairs {
-			sc := k.pair(s.kind(names[0]), s.kind(names[1]))
-			variants := []scenario{sc}
-			for preset := 1; preset <= 2 && sc.settings.lockReads; preset++ {
-				sc.settings.preset = preset
-				variants = append(variants, sc)
-			}
-			for _, sc := range variants {
+			for _, sc := range inEachReadMode(k.pair(s.kind(names[0]), s.kind(names[1]))) {
 				if k == dateKey { // only the server can convert this key, on a connection that depends on the shape and the level
 					all = append(all, inEachShape(s, sc)...)
 				} else {

@@ -106,6 +106,8 @@ var kinds = []kind{
 		"SELECT n FROM product WHERE {where} AND n > 0 ORDER BY n LIMIT 1 FOR UPDATE SKIP LOCKED"},
 	{"join for update", "SELECT product.n FROM product JOIN price ON price.code = product.code FOR UPDATE", "ayp",
 		"SELECT product.n FROM product JOIN price ON price.id = 0 WHERE {where} AND product.n = price.n FOR UPDATE"},
+	{"join for update in reverse", "", "ayp",
+		"SELECT product.n FROM price JOIN product ON product.n = price.n WHERE price.id = 0 AND {where} FOR UPDATE"},
 	{"two statements", "UPDATE product SET n = 0; UPDATE price SET n = 0", "ayp",
 		"UPDATE ledger SET n = n WHERE id = :who; UPDATE product SET n = n - 1 WHERE {where} AND n > 0"},
 	{"select", "", "ayp",

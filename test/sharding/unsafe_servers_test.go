@@ -5,7 +5,6 @@ package sharding
 import (
 	"context"
 	"database/sql"
-	"log/slog"
 	"os"
 	"testing"
 
@@ -13,51 +12,44 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
-const unsafeWarning = "preset 2 refuses it"
-
-// openAT opens a server in AT mode under a preset. It also returns the data source's log.
-func openAT(t *testing.T, s server, preset int) (_ *client.Client, _ *sql.DB, logged string, _ error) {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "bank", Preset: preset})
+// openAT opens a server in AT mode.
+func openAT(t *testing.T, s server, without client.Safeguard) (*client.Client, *sql.DB, error) {
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "bank", Without: without})
 	require.NoError(t, err)
 	t.Cleanup(func() { c.Close(context.Background()) })
-	var log syncbuf.Buffer
-	cfg := datasource.Config{Driver: s.driver, DSN: s.dsn, ResourceID: "bank", Log: slog.New(slog.NewTextHandler(&log, nil))}
+	cfg := datasource.Config{Driver: s.driver, DSN: s.dsn, ResourceID: "bank"}
 	if s.replace == nil {
 		db, err := datasource.Open(t.Context(), c.RM(), cfg)
 		if err == nil {
 			t.Cleanup(func() { db.Close() })
 		}
-		return c, db, log.String(), err
+		return c, db, err
 	}
 	connector, err := datasource.Wrap(t.Context(), c.RM(), s, cfg)
 	if err != nil {
-		return c, nil, log.String(), err
+		return c, nil, err
 	}
-	return c, open(t, connector), log.String(), nil
+	return c, open(t, connector), nil
 }
 
-// expectUnsafe checks that preset 2 refuses a server for the given reason, and that earlier presets log that reason as
-// a warning.
+// expectUnsafe checks that AT refuses a server for the given reason, even if the client has turned off the safeguards
+// of data sources.
 func expectUnsafe(t *testing.T, s server, reason string) {
-	_, _, _, err := openAT(t, s, 2)
-	require.ErrorContains(t, err, reason)
-	for preset := range 2 {
-		_, _, logged, _ := openAT(t, s, preset)
-		require.Regexp(t, unsafeWarning+".*"+reason, logged)
+	for _, without := range []client.Safeguard{0, client.CommittedReads | client.StrictWrites | client.KeptUndoRecords} {
+		_, _, err := openAT(t, s, without)
+		require.ErrorContains(t, err, reason)
 	}
 }
 
-// expectWorking checks that AT commits and rolls back on account 1, without a warning about the server.
-func expectWorking(t *testing.T, s server, preset int) {
-	c, db, logged, err := openAT(t, s, preset)
+// expectWorking checks that AT commits and rolls back on account 1.
+func expectWorking(t *testing.T, s server) {
+	c, db, err := openAT(t, s, 0)
 	require.NoError(t, err)
-	require.NotContains(t, logged, unsafeWarning)
 	before := balance(t.Context(), t, db, 1)
 	for _, result := range []error{nil, errDeclined} {
 		require.ErrorIs(t, c.TM().Run(t.Context(), tm.Options{Name: "credit"}, func(ctx context.Context) error {
@@ -109,12 +101,10 @@ func TestStandInsForVitessAndTiDB(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := server{"mysql", dsn, c.replace}
 			if c.reason == "" {
-				expectWorking(t, s, 2)
+				expectWorking(t, s)
 				return
 			}
 			expectUnsafe(t, s, c.reason)
-			_, _, _, err := openAT(t, s, 1)
-			require.NoError(t, err, "it opened in earlier releases")
 		})
 	}
 }
@@ -140,10 +130,10 @@ func TestVitess(t *testing.T) {
 			require.NoError(t, datasource.CreateUndoTable(t.Context(), db, datasource.MySQL))
 			execute(t, db, "CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)")
 			execute(t, db, "INSERT INTO account VALUES (1, 100)")
-			expectWorking(t, whole, 0)
-			expectWorking(t, whole, 2)
+			expectWorking(t, whole)
 
-			c, _, _, _ := openAT(t, whole, 0)
+			c, _, err := openAT(t, whole, 0)
+			require.NoError(t, err)
 			for _, keyspace := range []string{"whole", "split"} {
 				_, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "mysql", DSN: dsn + keyspace, Mode: datasource.XA})
 				require.Error(t, err, "XA on %s", keyspace)

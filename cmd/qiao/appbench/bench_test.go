@@ -13,11 +13,11 @@ import (
 )
 
 // BenchmarkOrders runs "qiao bench app" on temporary database servers, with the arguments that follow "--". See "make
-// orders". It uses the preset that the README recommends, unless the arguments include another --preset.
+// orders".
 func BenchmarkOrders(b *testing.B) {
 	for _, database := range databases[1:] {
 		b.Run(database.name, func(b *testing.B) {
-			args := append([]string{"bench", "app", "--preset", "2", "--dsn", database.start(b)}, flag.Args()...)
+			args := append([]string{"bench", "app", "--dsn", database.start(b)}, flag.Args()...)
 			cmd := exec.CommandContext(b.Context(), testenv.QiaoProgram(b), args...)
 			cmd.Stderr = os.Stderr
 			table, err := cmd.Output()

@@ -88,7 +88,7 @@ func (b *bank) exec(db *sql.DB, statement string) {
 	require.NoError(b.t, err, statement)
 }
 
-// service is an application with preset 2 and one data source.
+// service is an application with one data source.
 type service struct {
 	tm *tm.Manager
 	db *sql.DB

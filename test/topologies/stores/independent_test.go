@@ -25,7 +25,7 @@ import (
 
 const independent = "independent coordinators"
 
-// connect returns a service with preset 2 that is configured with the servers' addresses, and the service's log.
+// connect returns a service that is configured with the servers' addresses, and the service's log.
 func connect(t *testing.T, servers ...*testenv.Coordinator) (*qiao.App, *syncbuf.Buffer) {
 	t.Helper()
 	log := new(syncbuf.Buffer)
@@ -80,7 +80,7 @@ func TestIndependentCoordinatorsAreRefused(t *testing.T) {
 	}
 }
 
-// awaitEach waits until each server has begun a transaction for the service. Under preset 2, a node that connects after
+// awaitEach waits until each server has begun a transaction for the service. A node that connects after
 // another node gets no transaction until the client has compared the identities of the two.
 func awaitEach(t *testing.T, app *qiao.App, servers ...*testenv.Coordinator) {
 	t.Helper()

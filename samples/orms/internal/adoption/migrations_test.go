@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"testing"
 	"testing/fstest"
 
@@ -98,24 +97,22 @@ func TestMigrationsAtStartUp(t *testing.T) {
 	for name, run := range map[string]migrator{
 		"goose": runGoose, "goose provider": runGooseProvider, "golang-migrate": runGolangMigrate, "AutoMigrate": runAutoMigrate,
 	} {
-		for _, preset := range []int{1, 2} {
-			t.Run(fmt.Sprintf("%s/preset %d", name, preset), func(t *testing.T) {
-				onEachServer(t, func(t *testing.T, server string) { startThreeTimes(t, server, preset, run) })
-			})
-		}
+		t.Run(name, func(t *testing.T) {
+			onEachServer(t, func(t *testing.T, server string) { startThreeTimes(t, server, run) })
+		})
 	}
 }
 
 // startThreeTimes starts a service three times, so that it migrates a fresh, an outdated and a current database. The
 // coordinator is stopped before each migration.
-func startThreeTimes(t *testing.T, server string, preset int, run migrator) {
+func startThreeTimes(t *testing.T, server string, run migrator) {
 	cfg := newDatabase(t, server)
 	for i, state := range []string{"fresh", "outdated", "current"} {
 		t.Run(state, func(t *testing.T) {
 			coordinator, err := servertest.NewServer()
 			require.NoError(t, err)
 			defer coordinator.Close()
-			_, db := startService(t, coordinator.Address, preset, cfg)
+			_, db := startService(t, coordinator.Address, cfg)
 			require.NoError(t, coordinator.Close())
 
 			version := min(int64(i+1), 2)
@@ -128,7 +125,7 @@ func startThreeTimes(t *testing.T, server string, preset int, run migrator) {
 }
 
 func TestAGlobalTransactionWithinAMigrationStaysStrict(t *testing.T) {
-	c, db := startService(t, servertest.Start(t), 2, newDatabase(t, ormtest.SQLite))
+	c, db := startService(t, servertest.Start(t), newDatabase(t, ormtest.SQLite))
 	losesContext := goose.NewGoMigration(3, &goose.GoFunc{RunDB: func(ctx context.Context, db *sql.DB) error {
 		return c.TM().Run(ctx, tm.Options{}, func(context.Context) error {
 			_, err := db.Exec("UPDATE items SET n = 0")

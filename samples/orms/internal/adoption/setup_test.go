@@ -48,8 +48,8 @@ func newDatabase(t *testing.T, server string) (cfg datasource.Config) {
 }
 
 // startService opens a Qiao client and its database. Both are closed when the test ends.
-func startService(t *testing.T, address string, preset int, cfg datasource.Config) (*client.Client, *sql.DB) {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop", Preset: preset})
+func startService(t *testing.T, address string, cfg datasource.Config) (*client.Client, *sql.DB) {
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
 	db, err := datasource.Open(t.Context(), c.RM(), cfg)

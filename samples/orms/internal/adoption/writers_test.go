@@ -73,7 +73,7 @@ func raisePrice(db *gorm.DB) error {
 // This test follows the advice in docs/at.md: every writer of a shared table uses Run with retries.
 func TestOtherWritersUnderLoad(t *testing.T) {
 	onEachServer(t, func(t *testing.T, server string) {
-		c, db := startService(t, servertest.Start(t), 2, newDatabase(t, server))
+		c, db := startService(t, servertest.Start(t), newDatabase(t, server))
 		orm := openGORM(t, db, server)
 		require.NoError(t, orm.AutoMigrate(&product{}, &cartItem{}, &sale{}))
 		require.NoError(t, orm.WithContext(datasource.AllowLocal(t.Context())).Create(&product{ID: 1}).Error)
@@ -129,7 +129,7 @@ func TestFindOrCreateDuringADeclinedCheckout(t *testing.T) {
 	onEachServer(t, func(t *testing.T, server string) {
 		cfg := newDatabase(t, server)
 		cfg.LockWait = 50 * time.Millisecond
-		c, db := startService(t, servertest.Start(t), 2, cfg)
+		c, db := startService(t, servertest.Start(t), cfg)
 		orm := openGORM(t, db, server)
 		require.NoError(t, orm.AutoMigrate(&product{}, &cartItem{}, &sale{}))
 		require.NoError(t, addToCart(orm.WithContext(datasource.AllowLocal(t.Context())), 1))

@@ -20,9 +20,8 @@ import (
 var modes = []mode{
 	{name: "plain", plain: true},
 	{name: "at"},
-	{name: "preset1", preset: 1},
-	{name: "preset2", preset: 2},
-	{name: "repeatable", preset: 2, repeatable: true},
+	{name: "repeatable", repeatable: true},
+	{name: "unchecked", uncheckedReads: true},
 	{name: "xa", source: datasource.XA},
 }
 
@@ -53,8 +52,8 @@ var (
 	warmup        = flag.Duration("warmup", 3*time.Second, "how long each mode runs before it is timed")
 	callers       = flag.Int("callers", 8, "concurrent callers")
 	payment       = flag.Duration("payment", 30*time.Millisecond, "how long a payment call takes")
-	baseline      = flag.String("baseline", "", "also run preset 2 with the programs qiao and readshop.test (go test -c) of another release, from this `directory`")
-	storeNames    = flag.String("store", "", fmt.Sprint("also run preset 2 with two coordinator nodes on each of these comma-separated stores, or on all: ", stores))
+	baseline      = flag.String("baseline", "", "also run the mode at with the programs qiao and readshop.test (go test -c) of another commit, from this `directory`")
+	storeNames    = flag.String("store", "", fmt.Sprint("also run the mode at with two coordinator nodes on each of these comma-separated stores, or on all: ", stores))
 	jsonFile      = flag.String("json", "", "also write the results as JSON to this absolute `path`")
 )
 
@@ -80,14 +79,14 @@ func BenchmarkReads(b *testing.B) {
 	coordinator := testenv.Qiao(b).Address()
 	if *baseline != "" {
 		b.Setenv(testenv.QiaoVariable, filepath.Join(*baseline, "qiao"))
-		older := mode{name: "baseline", preset: 2, program: filepath.Join(*baseline, "readshop.test"), coordinator: testenv.Qiao(b).Address()}
-		chosenModes = append(chosenModes, older)
+		other := mode{name: "baseline", program: filepath.Join(*baseline, "readshop.test"), coordinator: testenv.Qiao(b).Address()}
+		chosenModes = append(chosenModes, other)
 	}
 	if *storeNames != "" {
 		for _, s := range choose(b, stores, *storeNames) {
 			flags := s.flags(b)
 			nodes := testenv.Qiao(b, flags...).Address() + "," + testenv.Qiao(b, flags...).Address()
-			chosenModes = append(chosenModes, mode{name: "preset2 on " + s.name, preset: 2, coordinator: nodes})
+			chosenModes = append(chosenModes, mode{name: "at on " + s.name, coordinator: nodes})
 		}
 	}
 	var results []*result

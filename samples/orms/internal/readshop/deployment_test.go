@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"gorm.io/gorm"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/scrape"
@@ -54,11 +55,10 @@ var (
 )
 
 type mode struct {
-	name       string
-	plain      bool
-	preset     int
-	source     datasource.Mode
-	repeatable bool
+	name                       string
+	plain                      bool
+	source                     datasource.Mode
+	repeatable, uncheckedReads bool
 	// program and coordinator, if set, replace this test binary and the shared coordinator.
 	program, coordinator string
 }
@@ -81,7 +81,10 @@ type deployment struct {
 
 func deploy(t testing.TB, coordinator string, db database, m mode, w workload) *deployment {
 	d := &deployment{t: t, workload: w, ledger: newLedger(!m.plain)}
-	d.config = Config{Driver: db.driver, DSN: db.create(t), Preset: m.preset, Mode: m.source, Repeatable: m.repeatable}
+	d.config = Config{Driver: db.driver, DSN: db.create(t), Mode: m.source, Repeatable: m.repeatable}
+	if m.uncheckedReads {
+		d.config.Without = client.CommittedReads
+	}
 	if w.hotCounter && m.source != datasource.XA {
 		d.config.Counters = "products.stock"
 	}

@@ -104,13 +104,13 @@ func (d *deployment) lostUpdates() int {
 
 func distance(a, b int) int { return max(a-b, b-a) }
 
-// TestDetectorsFireWithoutAPreset provokes each anomaly by running a second request during the payment call of the first.
-func TestDetectorsFireWithoutAPreset(t *testing.T) {
+// This test provokes each anomaly by running a second request during the payment call of the first.
+func TestDetectorsFireWithoutCommittedReads(t *testing.T) {
 	testenv.Integration(t)
 	coordinator := testenv.Qiao(t).Address()
 	for _, db := range []database{mariaDB, postgreSQL} {
 		t.Run(db.name, func(t *testing.T) {
-			d := deploy(t, coordinator, db, mode{}, workload{})
+			d := deploy(t, coordinator, db, mode{uncheckedReads: true}, workload{})
 			request := func(quantity int) checkout {
 				return checkout{Number: int(d.numbers.Add(1)), UserID: 1, Cart: []uint{1}, Quantity: quantity}
 			}

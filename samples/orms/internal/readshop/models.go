@@ -1,6 +1,5 @@
 // Package readshop is a GORM shop whose orders read more rows than they write. It has no Qiao annotations and no retries,
-// so it shows how each preset, a numbered set of the SDK's safety checks, affects an
-// ordinary application.
+// so it shows how the protection of reads affects an ordinary application.
 //
 // The shop itself is in models.go and shop.go, and replica.go serves it over HTTP. The test files start the replicas,
 // send orders and check the results. Run make reads for the benchmark.

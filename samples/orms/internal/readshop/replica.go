@@ -38,6 +38,7 @@ type Config struct {
 	Coordinator string // comma-separated addresses; empty for plain SQL
 	Mode        datasource.Mode
 	Counters    string
+	Without     client.Safeguard
 	Repeatable  bool // orders have repeatable reads, and three retries
 }
 
@@ -83,7 +84,7 @@ func (cfg Config) connect(ctx context.Context) (*sql.DB, *tm.Manager, error) {
 		pool, err := sql.Open(cfg.Driver, cfg.DSN)
 		return pool, nil, err
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: strings.Split(cfg.Coordinator, ","), ApplicationID: "readshop"})
+	c, err := client.Open(ctx, client.Config{Addresses: strings.Split(cfg.Coordinator, ","), ApplicationID: "readshop", Without: cfg.Without})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -45,22 +45,27 @@ func (w *warnings) take() []string {
 	return lines
 }
 
-func presetRM(t *testing.T, address string) rm.Coordinator { return numberedRM(t, address, 1) }
-
-func numberedRM(t *testing.T, address string, preset int) rm.Coordinator {
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "preset", Preset: preset})
+// newRM connects a new client to the coordinator at address.
+func newRM(t *testing.T, address string) rm.Coordinator {
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "bank"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
 	return c.RM()
 }
 
-// usePreset replaces b.db with a data source that is configured only by preset 1 and cfg.
-func (b *bank) usePreset(t *testing.T, cfg datasource.Config) *warnings {
-	return b.useNumbered(t, 1, cfg)
+// use replaces b.db with a data source of a new client. It returns the data source's warnings.
+func (b *bank) use(t *testing.T, cfg datasource.Config) *warnings {
+	return b.useCoordinator(t, newRM(t, b.nodes[0]), cfg)
 }
 
-func (b *bank) useNumbered(t *testing.T, preset int, cfg datasource.Config) *warnings {
-	return b.useCoordinator(t, numberedRM(t, b.nodes[0], preset), cfg)
+func (b *bank) useDefaults(t *testing.T) *warnings { return b.use(t, datasource.Config{}) }
+
+// protections holds the two ways in which the default settings protect a query. Each function replaces b.db.
+var protections = map[string]func(*bank, *testing.T, datasource.Config) *warnings{
+	"checked": (*bank).use,
+	"fallback": func(b *bank, t *testing.T, cfg datasource.Config) *warnings {
+		return b.useFallback(t, fallbackMode{}, cfg)
+	},
 }
 
 func (b *bank) useCoordinator(t *testing.T, c rm.Coordinator, cfg datasource.Config) *warnings {
@@ -105,18 +110,16 @@ func (b *bank) writableWays(t *testing.T, text string, args ...any) map[string]f
 	return all
 }
 
-func TestThePresetLocksWhatItCanAndRunsTheRest(t *testing.T) {
+func TestTheFallbackLocksWhatItCanAndRunsTheRest(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset(t, datasource.Config{})
+		w := b.useFallback(t, fallbackMode{}, datasource.Config{})
 		b.createFunctions(t)
 		for _, q := range queries {
 			if q.drivers != "" && !strings.Contains(q.drivers, b.driver) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
-			ctx, end := b.begin(t)
-			want := resultOf(b.usual.QueryContext(ctx, text, args...))
-			end()
+			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
 			for way, query := range b.writableWays(t, text, args...) {
 				ctx, end := b.begin(t)
 				assert.Equal(t, want, query(ctx), "%s: %s", way, text)
@@ -134,9 +137,9 @@ func TestThePresetLocksWhatItCanAndRunsTheRest(t *testing.T) {
 	})
 }
 
-func TestThePresetWarnsOnceWhateverTheValues(t *testing.T) {
+func TestAnUnprotectedQueryWarnsOnceWhateverItsValues(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.usePreset(t, datasource.Config{})
+	w := b.useDefaults(t)
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT n FROM keyless WHERE n IN ('secret') -- request 1")
@@ -146,24 +149,24 @@ func TestThePresetWarnsOnceWhateverTheValues(t *testing.T) {
 	require.Contains(t, lines[0], `table=keyless statement="SELECT n FROM keyless WHERE n IN (?)"`)
 }
 
-func TestThePresetsReadsCanBeOverridden(t *testing.T) {
+func TestOtherSettingsReplaceTheFallback(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	for _, cfg := range []datasource.Config{{Without: client.LockedReads}, {Mode: datasource.XA}, {AlsoXA: true}} {
-		b.usePreset(t, cfg)
+	for _, cfg := range []datasource.Config{{Without: client.CommittedReads}, {Mode: datasource.XA}} {
+		b.useCoordinator(t, untracked{Coordinator: newRM(t, b.nodes[0])}, cfg)
 		ctx, end := b.begin(t)
 		run(ctx, t, b.db, "SELECT * FROM owner")
 		require.Empty(t, b.locked(ctx))
 		end()
 	}
-	b.usePreset(t, datasource.Config{Isolation: datasource.LockReads})
+	b.useCoordinator(t, untracked{Coordinator: newRM(t, b.nodes[0])}, datasource.Config{Isolation: datasource.LockReads})
 	ctx, end := b.begin(t)
 	defer end()
 	require.ErrorIs(t, autocommit("SELECT * FROM keyless")(ctx, b.db), datasource.ErrUnsupported)
 }
 
-func TestThePresetRunsWritesThatCannotLockWhatTheyRead(t *testing.T) {
+func TestAWriteRunsEvenIfItCannotLockWhatItReads(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset(t, datasource.Config{})
+		w := b.useDefaults(t)
 		writes := map[string]string{
 			"INSERT INTO pg_fees SELECT n FROM account WHERE code = 2":                                        "a2",
 			"UPDATE account SET n = (SELECT count(*) FROM owner WHERE owner.id = account.owner) WHERE id = 3": "",
@@ -189,9 +192,9 @@ func TestThePresetRunsWritesThatCannotLockWhatTheyRead(t *testing.T) {
 	})
 }
 
-func TestThePresetsReadsWaitForARollback(t *testing.T) {
+func TestTheFallbacksReadsWaitForARollback(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset(t, datasource.Config{})
+		b.useFallback(t, fallbackMode{}, datasource.Config{})
 		for _, text := range []string{"SELECT n FROM account WHERE id = 3", "SELECT n FROM account WHERE code = 3", "SELECT (SELECT SUM(n) FROM account WHERE owner = 2)"} {
 			for way, query := range b.writableWays(t, text) {
 				writer, rollBack := b.begin(t)
@@ -213,9 +216,9 @@ func TestThePresetsReadsWaitForARollback(t *testing.T) {
 	})
 }
 
-func TestNoDepositIsLostUnderThePreset(t *testing.T) {
+func TestNoDepositIsLostUnderTheFallback(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset(t, datasource.Config{BusyWait: patience})
+		w := b.useFallback(t, fallbackMode{}, datasource.Config{BusyWait: patience})
 		b.deposits(t, b.db, 8, 15, nil)
 		require.Equal(t, fmt.Sprint(1500+8*12), resultOf(b.db.QueryContext(t.Context(), "SELECT n FROM totals")))
 		require.Empty(t, w.take())
@@ -230,31 +233,35 @@ func withShortTimeout(t *testing.T, ctx context.Context) context.Context {
 	return ctx
 }
 
-func TestThePresetsReadsDoNotWaitForTheirOwnTransaction(t *testing.T) {
-	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset(t, datasource.Config{})
-		ctx, end := b.begin(t)
-		defer end()
-		ctx = withShortTimeout(t, ctx)
-		tx, err := b.db.BeginTx(ctx, nil)
-		require.NoError(t, err)
-		defer tx.Rollback()
-		run(ctx, t, tx, "SELECT n FROM account WHERE id = 2")
-		run(ctx, t, tx, "UPDATE account SET n = 0 WHERE id = 1")
-		for _, text := range []string{"SELECT SUM(n) FROM account WHERE id IN (1, 2)", "SELECT (SELECT SUM(n) FROM account WHERE owner = 1)"} {
-			require.Equal(t, "300", resultOf(b.db.QueryContext(ctx, text)), text)
-		}
-		if b.driver == "pgx" {
-			run(ctx, t, b.db, "UPDATE account SET n = 0 WHERE id = 2")
-		}
-		require.NoError(t, tx.Commit())
-		require.Empty(t, w.take())
-	})
+func TestReadsDoNotWaitForTheirOwnTransaction(t *testing.T) {
+	for name, use := range protections {
+		t.Run(name, func(t *testing.T) {
+			inEachBank(t, func(t *testing.T, b *bank) {
+				w := use(b, t, datasource.Config{})
+				ctx, end := b.begin(t)
+				defer end()
+				ctx = withShortTimeout(t, ctx)
+				tx, err := b.db.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				defer tx.Rollback()
+				run(ctx, t, tx, "SELECT n FROM account WHERE id = 2")
+				run(ctx, t, tx, "UPDATE account SET n = 0 WHERE id = 1")
+				for _, text := range []string{"SELECT SUM(n) FROM account WHERE id IN (1, 2)", "SELECT (SELECT SUM(n) FROM account WHERE owner = 1)"} {
+					require.Equal(t, "300", resultOf(b.db.QueryContext(ctx, text)), text)
+				}
+				if b.driver == "pgx" {
+					run(ctx, t, b.db, "UPDATE account SET n = 0 WHERE id = 2")
+				}
+				require.NoError(t, tx.Commit())
+				require.Empty(t, w.take())
+			})
+		})
+	}
 }
 
-func TestThePresetKeepsTransactionsReadOnly(t *testing.T) {
+func TestTheFallbackKeepsTransactionsReadOnly(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.usePreset(t, datasource.Config{})
+		w := b.useFallback(t, fallbackMode{}, datasource.Config{})
 		ctx, end := b.begin(t)
 		defer end()
 		ctx = withShortTimeout(t, ctx)
@@ -277,34 +284,36 @@ func TestThePresetKeepsTransactionsReadOnly(t *testing.T) {
 	})
 }
 
-func TestThePresetLetsTwoTransactionsCheckAndThenInsert(t *testing.T) {
+func TestTwoTransactionsCanCheckAndThenInsert(t *testing.T) {
 	for _, s := range servers[1:] { // SQLite has one writer at a time
-		t.Run(s.name, func(t *testing.T) {
-			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
-			b.usePreset(t, datasource.Config{})
-			var inserts []func()
-			for id := 6; id <= 7; id++ {
-				ctx, end := b.begin(t)
-				defer end()
-				ctx = withShortTimeout(t, ctx)
-				tx, err := b.db.BeginTx(ctx, nil)
-				require.NoError(t, err)
-				defer tx.Rollback()
-				for _, check := range []string{"SELECT n FROM account WHERE id = %d", "SELECT n FROM account WHERE code = %d", "SELECT EXISTS (SELECT 1 FROM account WHERE code = %d)"} {
-					run(ctx, t, tx, fmt.Sprintf(check, id))
+		for name, use := range protections {
+			t.Run(s.name+"/"+name, func(t *testing.T) {
+				b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
+				use(b, t, datasource.Config{})
+				var inserts []func()
+				for id := 6; id <= 7; id++ {
+					ctx, end := b.begin(t)
+					defer end()
+					ctx = withShortTimeout(t, ctx)
+					tx, err := b.db.BeginTx(ctx, nil)
+					require.NoError(t, err)
+					defer tx.Rollback()
+					for _, check := range []string{"SELECT n FROM account WHERE id = %d", "SELECT n FROM account WHERE code = %d", "SELECT EXISTS (SELECT 1 FROM account WHERE code = %d)"} {
+						run(ctx, t, tx, fmt.Sprintf(check, id))
+					}
+					inserts = append(inserts, func() { run(ctx, t, tx, fmt.Sprintf("INSERT INTO account VALUES (%d, %[1]d, NULL, 0, 0)", id)) })
 				}
-				inserts = append(inserts, func() { run(ctx, t, tx, fmt.Sprintf("INSERT INTO account VALUES (%d, %[1]d, NULL, 0, 0)", id)) })
-			}
-			for _, insert := range inserts {
-				insert()
-			}
-		})
+				for _, insert := range inserts {
+					insert()
+				}
+			})
+		}
 	}
 }
 
-func TestThePresetLeavesCountersShared(t *testing.T) {
+func TestTheFallbackReadsPendingDebitsWithoutWaiting(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.usePreset(t, datasource.Config{Counters: "account.n", LockWait: time.Second})
+	w := b.useFallback(t, fallbackMode{"account.n", true}, datasource.Config{LockWait: time.Second})
 	for _, want := range []string{"99", "98"} {
 		ctx, end := b.begin(t)
 		defer end()
@@ -314,9 +323,9 @@ func TestThePresetLeavesCountersShared(t *testing.T) {
 	require.Len(t, w.take(), 1)
 }
 
-func TestThePresetRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
+func TestTheFallbackRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.usePreset(t, datasource.Config{})
+	w := b.useFallback(t, fallbackMode{}, datasource.Config{})
 	ctx, end := b.begin(t)
 	for id := range 1010 {
 		run(ctx, t, b.db, fmt.Sprint("SELECT n FROM account WHERE id = ", id))
@@ -333,11 +342,11 @@ func TestThePresetRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
 }
 
 // The query fails at its last row, so the earlier rows arrive only if the result is streamed.
-func TestThePresetStreamsALargeResult(t *testing.T) {
+func TestALargeResultIsStreamed(t *testing.T) {
 	const rows, query = 100_100, "SELECT 1 / (100101 - g) FROM pg_fees, generate_series(1, 100101) AS g"
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	b.usePreset(t, datasource.Config{})
-	pool, err := qiaopgx.Open(t.Context(), presetRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
+	b.useDefaults(t)
+	pool, err := qiaopgx.Open(t.Context(), newRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 	require.NoError(t, err)
 	defer pool.Close()
 	ctx, end := b.begin(t)
@@ -353,9 +362,9 @@ func TestThePresetStreamsALargeResult(t *testing.T) {
 	require.Equal(t, rows, count(pool.Query(ctx, query)))
 }
 
-func TestThePresetFailsAnAnswerThatIsNotDecided(t *testing.T) {
+func TestAnAnswerThatIsNotDecidedFails(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.usePreset(t, datasource.Config{LockWait: 50 * time.Millisecond})
+		b.use(t, datasource.Config{LockWait: 50 * time.Millisecond})
 		const missesOne = "UPDATE account SET version = 1 WHERE id IN (1, 2) AND n > 0"
 		holder, rollBack := b.begin(t)
 		run(holder, t, b.db, "UPDATE account SET n = 0 WHERE id = 1")
@@ -390,9 +399,9 @@ func TestThePresetFailsAnAnswerThatIsNotDecided(t *testing.T) {
 // free.
 type coordinatorWithoutProofs struct{ rm.Coordinator }
 
-func TestThePresetKeepsAnswersThatNobodyCanProve(t *testing.T) {
+func TestAnAnswerThatNobodyCanProveStands(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	db, err := datasource.Open(t.Context(), coordinatorWithoutProofs{presetRM(t, b.nodes[0])}, datasource.Config{Driver: b.driver, DSN: b.dsn, Log: slog.New(slog.DiscardHandler)})
+	db, err := datasource.Open(t.Context(), coordinatorWithoutProofs{newRM(t, b.nodes[0])}, datasource.Config{Driver: b.driver, DSN: b.dsn, Log: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	defer db.Close()
 	ctx, end := b.begin(t)

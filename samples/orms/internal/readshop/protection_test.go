@@ -1,7 +1,6 @@
 package readshop
 
 import (
-	"flag"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,25 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-var preset = flag.Int("preset", 2, "the preset that TestPreset checks")
-
 // maxPastOrders limits the table that the workloads "count" and "long-list" read. It is well above the 500 rows that a
 // query's check covers. An order holds its products' locks while it reads the table, so with the benchmark's 30,000 rows
 // a busy machine can keep the next buyer waiting beyond the default LockWait.
 const maxPastOrders = 3000
 
-// TestPreset checks that the preset protects each workload, without making its orders fail or run one at a time.
-func TestPreset(t *testing.T) {
+// The default settings must protect each workload, without making its orders fail or run one at a time.
+func TestEachWorkloadIsProtected(t *testing.T) {
 	testenv.Integration(t)
 	for _, db := range []database{mariaDB, postgreSQL} {
 		t.Run(db.name, func(t *testing.T) {
 			t.Parallel()
 			coordinator := testenv.Qiao(t).Address()
-			m := mode{preset: *preset}
-			t.Run("payments-overlap", func(t *testing.T) { checkPaymentsOverlap(t, deploy(t, coordinator, db, m, workload{})) })
+			t.Run("payments-overlap", func(t *testing.T) { checkPaymentsOverlap(t, deploy(t, coordinator, db, mode{}, workload{})) })
 			for _, w := range workloads {
 				w.pastOrders = min(w.pastOrders, maxPastOrders)
-				t.Run(w.name, func(t *testing.T) { checkWorkload(t, deploy(t, coordinator, db, m, w)) })
+				t.Run(w.name, func(t *testing.T) { checkWorkload(t, deploy(t, coordinator, db, mode{}, w)) })
 			}
 		})
 	}
