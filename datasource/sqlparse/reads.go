@@ -338,8 +338,11 @@ func (r *readFinder) addBlock(whole span) {
 	if len(b.tables) == 0 {
 		return
 	}
-	if b.itemCount == 1 {
-		(&walker{source: &standalone, st: b.tables[0]}).readEqualities(clauses[sectionWhere])
+	// A join with a locking clause names rows in each of its tables, so that it waits for a row that it has missed.
+	if b.itemCount == 1 || !clauses[sectionLock].empty() {
+		for _, table := range b.tables {
+			(&walker{source: &standalone, st: table}).readEqualities(clauses[sectionWhere])
+		}
 	}
 	if r.subqueriesReadSnapshot && clauses[sectionLock].empty() { // subqueriesReadSnapshot identifies MySQL.
 		r.addedLocks[whole.to] = " FOR UPDATE"

@@ -34,6 +34,8 @@ type dependency struct {
 	// selection is the SELECT that missed the rows, if the statement is a query that
 	// locks the rows it reads (LockReads). Otherwise it is nil.
 	selection *strategy.Selection
+	// targetIndex is the position of target among the targets of selection.
+	targetIndex int
 	// foundRows counts the rows of the target that the statement has changed or returned.
 	foundRows int
 	// existingKeys holds the primary keys of the named rows that are known to exist.
@@ -84,9 +86,14 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dep
 	return deps
 }
 
-// missedRowDependencies returns the dependency of a query under LockReads on the named rows that it did not find.
-func missedRowDependencies(ctx context.Context, sel *strategy.Selection) []*dependency {
-	missed := unchangedRowDependencies(sel.Step, sel.Targets[0], len(sel.Rows[0].Rows))
+// missedRowDependencies returns the dependencies of a query that locks its rows on the named rows that it did not find.
+func missedRowDependencies(ctx context.Context, sel *strategy.Selection) (missed []*dependency) {
+	for i, t := range sel.Targets {
+		for _, d := range unchangedRowDependencies(sel.Step, t, len(sel.Rows[i].Rows)) {
+			d.selection, d.targetIndex = sel, i
+			missed = append(missed, d)
+		}
+	}
 	if len(missed) == 0 {
 		return nil
 	}
@@ -95,7 +102,6 @@ func missedRowDependencies(ctx context.Context, sel *strategy.Selection) []*depe
 	if sel.KnowsExactKeys() && (sel.State.Restartable() || !sel.Session.UsesSnapshot(ctx)) {
 		return nil
 	}
-	missed[0].selection = sel
 	return missed
 }
 

@@ -54,7 +54,7 @@ func (d *dependency) recheck(ctx context.Context, read reader) (recheckResult, e
 		// finds no more rows now.
 		again := *d.selection
 		err := again.Find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
-		return recheckResultOf(len(again.Rows[0].Rows) <= d.foundRows, err)
+		return recheckResultOf(len(again.Rows[d.targetIndex].Rows) <= d.foundRows, err)
 	}
 
 	// In these cases, a read of the matching rows cannot show which answer the statement would give.
