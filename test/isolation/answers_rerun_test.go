@@ -118,25 +118,33 @@ func TestAWrongAnswerFromASnapshotIsASerializationFailure(t *testing.T) {
 	require.Equal(t, "40001", failure.Code)
 }
 
-func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {
-	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
-	seller, waiter := r.begin(), r.begin()
-	seller.count(sell)
-	seller.count(sell)
-	tx, err := r.db.BeginTx(waiter.ctx, nil)
-	require.NoError(t, err)
-	defer tx.Rollback()
-	_, err = tx.ExecContext(waiter.ctx, takeRice)
-	require.NoError(t, err)
+// The answer stands only if the statement has seen the value that the holder commits. If the holder has changed the row
+// in two branches, the statement may have seen the value between them.
+func TestAStatementThatCannotRunAgainWaitsForACommit(t *testing.T) {
+	for _, c := range []struct {
+		branches int
+		want     error
+	}{{1, nil}, {2, tm.ErrLockConflict}} {
+		r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
+		seller, waiter := r.begin(), r.begin()
+		for range c.branches {
+			seller.count(sell)
+		}
+		tx, err := r.db.BeginTx(waiter.ctx, nil)
+		require.NoError(t, err)
+		_, err = tx.ExecContext(waiter.ctx, takeRice)
+		require.NoError(t, err)
 
-	ended := make(chan error)
-	go func() {
-		_, err := tx.ExecContext(waiter.ctx, "WITH taken AS ("+takeTea+" RETURNING id) "+count)
-		ended <- err
-	}()
-	<-r.polls
-	require.NoError(t, seller.Commit(t.Context()))
-	require.NoError(t, <-ended)
+		ended := make(chan error)
+		go func() {
+			_, err := tx.ExecContext(waiter.ctx, "WITH taken AS ("+takeTea+" RETURNING id) "+count)
+			ended <- err
+		}()
+		<-r.polls
+		require.NoError(t, seller.Commit(t.Context()))
+		assert.ErrorIs(t, <-ended, c.want, "%d branches", c.branches)
+		require.NoError(t, tx.Rollback())
+	}
 }
 
 // A statement has no reservation if its row did not match a moment earlier. It must then not lock that row in the

@@ -22,7 +22,6 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
-	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -102,19 +101,23 @@ func withRivals(t *testing.T, cfg datasource.Config, test func(r *rivals)) {
 // rival is an open global transaction.
 type rival struct {
 	*tm.Tx
-	ctx context.Context
-	r   *rivals
+	ctx              context.Context
+	r                *rivals
+	expectsConflicts bool
 }
 
 func (r *rivals) begin() rival {
 	tx, err := r.manager.Begin(r.Context(), tm.Options{Timeout: patience})
 	require.NoError(r, err)
 	r.Cleanup(func() { _ = tx.Rollback(context.Background()) })
-	return rival{tx, xid.NewContext(r.Context(), tx.XID()), r}
+	return rival{Tx: tx, ctx: xid.NewContext(r.Context(), tx.XID()), r: r}
 }
 
-// count runs a statement, and returns the number of rows that it changed. It returns -1 for a duplicate key. After any
-// other error it fails the test and returns -2.
+// lockConflict is the result of count for a statement that has failed with a lock conflict.
+const lockConflict int64 = -3
+
+// count runs a statement, and returns the number of rows that it changed. It returns -1 for a duplicate key, or
+// lockConflict if the rival expects conflicts. After any other error it fails the test and returns -2.
 func (v rival) count(statement string, args ...any) int64 {
 	if v.r.driver != "pgx" {
 		statement = strings.NewReplacer("$1", "?", "$2", "?", "::date", "").Replace(statement)
@@ -125,6 +128,9 @@ func (v rival) count(statement string, args ...any) int64 {
 	result, err := v.r.db.ExecContext(v.ctx, statement, args...)
 	if sqlerr.Duplicate(err) {
 		return -1
+	}
+	if v.expectsConflicts && errors.Is(err, rm.ErrLockConflict) {
+		return lockConflict
 	}
 	if !assert.NoError(v.r, err, statement) {
 		return -2
@@ -155,18 +161,6 @@ func (v *rival) collectWarnings() *hazard.Queue {
 	c := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
 	v.ctx = hazard.NewContext(v.ctx, c)
 	return &c.Unsent
-}
-
-// awaitWarnings waits until the coordinator has counted n results that depended on undecided rows.
-func (r *rivals) awaitWarnings(n int) {
-	require.EventuallyWithT(r, func(t *assert.CollectT) {
-		o, err := (&operator.Client{Server: r.node}).Overview(r.Context())
-		require.NoError(t, err)
-		require.Len(t, o.Hazards, 1)
-		require.EqualValues(t, ext.HazardUndecided, o.Hazards[0].Kind)
-		require.EqualValues(t, n, o.Hazards[0].Count)
-	}, patience, 20*time.Millisecond)
-	require.Empty(r, servertest.Hazards(r, r.node), "a warning needs no repair")
 }
 
 func (r *rivals) claimBehindTheHolder() {
@@ -281,7 +275,7 @@ func TestNoStatementWaitsWithoutNeed(t *testing.T) {
 	})
 }
 
-func TestAWaitThatRunsOutGivesTheAnswerWithAWarning(t *testing.T) {
+func TestAWaitThatRunsOutFailsTheStatement(t *testing.T) {
 	withRivals(t, datasource.Config{}, func(r *rivals) {
 		holder := r.begin()
 		waiter := r.begin()
@@ -289,30 +283,29 @@ func TestAWaitThatRunsOutGivesTheAnswerWithAWarning(t *testing.T) {
 		require.EqualValues(r, 1, holder.count(takeTea))
 		ctx, cancel := context.WithTimeout(hurried.ctx, 2*time.Second) // less than LockWait
 		defer cancel()
-		hurried.ctx = ctx
-		inTime := hurried.startAndAwaitBlocked(takeTea)
-		require.Zero(r, waiter.count(takeTea))
-		require.Zero(r, <-inTime)
+		ended := make(chan error, 1)
+		go func() { ended <- autocommit(takeTea)(ctx, r.db) }()
+		waiter.expectsConflicts = true
+		require.Equal(r, lockConflict, waiter.count(takeTea))
+		require.ErrorContains(r, <-ended, "held by "+holder.XID())
 
-		asked := r.checks.Load()
-		require.Zero(r, waiter.count(takeTea))
-		require.Equal(r, asked+1, r.checks.Load(), "it does not wait for the same holder again")
-		r.awaitWarnings(3)
+		require.NoError(r, holder.Rollback(r.Context()))
+		require.EqualValues(r, 1, waiter.count(takeTea))
 	})
 }
 
-func TestAWaitThatWouldDeadlockEndsWithoutAVictim(t *testing.T) {
+func TestAWaitThatWouldDeadlockFailsTheWaiter(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
 		holder, waiter := r.begin(), r.begin()
 		require.EqualValues(r, 1, holder.count(takeTea))
 		require.EqualValues(r, 1, waiter.count(count))
+		waiter.expectsConflicts = true
 		missed := waiter.startAndAwaitBlocked(takeTea)
 		counted := make(chan int64)
 		go func() { counted <- holder.count(count) }()
-		require.Zero(r, <-missed)
-		require.NoError(r, waiter.Commit(r.Context()))
+		require.Equal(r, lockConflict, <-missed)
+		require.NoError(r, waiter.Rollback(r.Context()))
 		require.EqualValues(r, 1, <-counted)
-		r.awaitWarnings(1)
 	})
 }
 
@@ -330,11 +323,17 @@ func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
 			require.NoError(t, r.manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
 				holder := rival{ctx: ctx, r: r}
 				require.EqualValues(r, 1, holder.count(takeTea))
-				missed = r.begin().startAndAwaitBlocked(takeTea)
+				waiter := r.begin()
+				waiter.expectsConflicts = true
+				missed = waiter.startAndAwaitBlocked(takeTea)
 				require.EqualValues(r, 1, holder.count(takeRice))
 				return nil
 			}))
-			require.Zero(t, <-missed)
+			if maxOpen == 0 {
+				require.Zero(t, <-missed)
+			} else { // A pool of database/sql gets its connection back only when the statement ends.
+				require.Equal(t, lockConflict, <-missed)
+			}
 		})
 	}
 }

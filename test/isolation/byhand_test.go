@@ -55,12 +55,12 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 			address := servertest.Start(t)
 			s := start(t, address, []testDatabase{p}, datasource.Config{})
 			people := &operator.Client{Server: address}
-			db := s.dbs[0]
+			db, outside := s.dbs[0], p.openPlain(t)
 			for _, keep := range []bool{false, true} {
 				err := s.client.TM().Run(t.Context(), tm.Options{Name: "pay"}, func(ctx context.Context) error {
 					_, err := db.ExecContext(ctx, "UPDATE account SET n = 11 WHERE id = 1")
 					require.NoError(t, err)
-					_, err = db.ExecContext(t.Context(), "UPDATE account SET n = 99 WHERE id = 1")
+					_, err = outside.ExecContext(t.Context(), "UPDATE account SET n = 99 WHERE id = 1")
 					require.NoError(t, err)
 					return errBusiness
 				})
@@ -80,12 +80,12 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 					require.ErrorAs(t, err, &refused)
 					_, statement, told := strings.Cut(refused.Remedy, "DELETE")
 					require.True(t, told, refused.Remedy)
-					_, err = db.ExecContext(t.Context(), "DELETE"+statement)
+					_, err = outside.ExecContext(t.Context(), "DELETE"+statement)
 					require.NoError(t, err)
 					d, err = act(operator.Action{Kind: operator.Resolve, Branch: d.Parts[0].ID})
 					require.NoError(t, err)
 				} else {
-					_, err := db.ExecContext(t.Context(), "UPDATE account SET n = 11 WHERE id = 1")
+					_, err := outside.ExecContext(t.Context(), "UPDATE account SET n = 11 WHERE id = 1")
 					require.NoError(t, err)
 					d, err = act(operator.Action{Kind: operator.Retry})
 					require.NoError(t, err)

@@ -42,7 +42,7 @@ func TestAQueryGivesThePlainResultWithoutLocks(t *testing.T) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
-			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
+			want := b.plainResult(t, text, args)
 			var locks string
 			if strings.Contains(text, " FOR ") || strings.Contains(text, " LOCK ") {
 				locks = q.locks

@@ -53,12 +53,13 @@ func suspended(next step) step {
 	}
 }
 
-// The enclosing transaction cannot be decided before the inner one ends, so a wait would last for all of LockWait.
+// The enclosing transaction cannot be decided before the inner one ends, so a wait would last for all of LockWait. The
+// statement fails at once instead.
 func TestAStatementDoesNotWaitForItsEnclosingTransaction(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
+		var statement string
 		skip := func(ctx context.Context) error {
-			assert.Zero(r, rival{ctx: ctx, r: r}.count(addSalt))
-			assert.Zero(r, rival{ctx: ctx, r: r}.count(takeTea))
+			assert.Equal(r, lockConflict, rival{ctx: ctx, r: r, expectsConflicts: true}.count(statement), statement)
 			return nil
 		}
 		for name, inner := range map[string]step{
@@ -78,7 +79,9 @@ func TestAStatementDoesNotWaitForItsEnclosingTransaction(t *testing.T) {
 				require.EqualValues(r, 1, rival{ctx: ctx, r: r}.count(addSalt))
 				require.EqualValues(r, 1, rival{ctx: ctx, r: r}.count(takeTea))
 				began := time.Now()
-				require.NoError(r, inner(ctx), name)
+				for _, statement = range []string{addSalt, takeTea} {
+					require.NoError(r, inner(ctx), name)
+				}
 				require.Less(r, time.Since(began), patience/2, "%s: it has waited until half of its time was over", name)
 				return errDeclined
 			})

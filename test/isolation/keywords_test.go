@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -30,7 +31,7 @@ func TestNamesThatLookLikeKeywordsDoNotStopQueueing(t *testing.T) {
 		"SELECT uid FROM cart skipper WHERE uid = 7 FOR UPDATE OF skipper",
 		"SELECT uid FROM cart nowaits WHERE uid = 7 FOR UPDATE OF nowaits",
 	} {
-		run(t.Context(), t, db, "INSERT INTO cart VALUES (1, 7, true, '') ON CONFLICT DO NOTHING")
+		run(datasource.AllowLocal(t.Context()), t, db, "INSERT INTO cart VALUES (1, 7, true, '') ON CONFLICT DO NOTHING")
 		ended := make(chan error, 1)
 		require.ErrorIs(t, global.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 			run(ctx, t, db, "UPDATE cart SET note = 'held' WHERE id = 1")

@@ -230,6 +230,14 @@ func (b *bank) withArguments(text string) (string, []any) {
 	return text, args
 }
 
+// plainResult returns the result of a query without Qiao.
+func (b *bank) plainResult(t *testing.T, text string, args []any) string {
+	if b.driver == "sqlite" { // Only AT accepts this clause on SQLite.
+		text = strings.TrimSuffix(text, " FOR UPDATE")
+	}
+	return resultOf(b.plain.QueryContext(t.Context(), text, args...))
+}
+
 // However a query is run, it returns the same result as without LockReads, and locks each of its rows once.
 func TestQueriesLockTheirRows(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
@@ -239,8 +247,8 @@ func TestQueriesLockTheirRows(t *testing.T) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
+			want := b.plainResult(t, text, args)
 			ctx, end := b.begin(t)
-			want := resultOf(b.plain.QueryContext(ctx, text, args...))
 			assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)
 			assert.Empty(t, b.locked(ctx), text)
 			end()

@@ -351,7 +351,7 @@ func TestQueriesLockTheirRowsWithACoordinatorOnRedis(t *testing.T) {
 	require.Equal(t, "o1 o2", b.locked(ctx))
 	lines := w.take()
 	require.Len(t, lines, 1)
-	require.Contains(t, lines[0], "falls back")
+	require.Contains(t, lines[0], "so queries lock their rows")
 }
 
 func TestALargeBranchIsCheckedToItsLastRow(t *testing.T) {

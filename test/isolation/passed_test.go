@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -55,7 +56,9 @@ func TestAFirstStatementThatIsPassedQueuesAgain(t *testing.T) {
 	open := func() *shop {
 		return openShop(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	}
+	// By default, FOR UPDATE takes its global lock before it locks the row in the database, so nobody can pass it.
 	s := open()
+	s.services[0] = start(t, s.nodes[0], []testDatabase{s.testDatabase}, datasource.Config{LockWait: patience, Without: client.CommittedReads})
 	require.NoError(t, s.barge(t, inTx(0, "SELECT sold FROM item WHERE id = 1 FOR UPDATE", sell)))
 	require.Equal(t, 1, s.sold(t))
 

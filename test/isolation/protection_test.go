@@ -31,7 +31,7 @@ type warnings struct {
 func (w *warnings) Write(line []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if strings.Contains(string(line), "does not lock") || strings.Contains(string(line), "not fully checked") || strings.Contains(string(line), "falls back") {
+	if strings.Contains(string(line), "does not lock") || strings.Contains(string(line), "not fully checked") || strings.Contains(string(line), "cannot remember reads") {
 		w.lines = append(w.lines, string(line))
 	}
 	return len(line), nil
@@ -119,7 +119,7 @@ func TestTheFallbackLocksWhatItCanAndRunsTheRest(t *testing.T) {
 				continue
 			}
 			text, args := b.withArguments(q.text)
-			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
+			want := b.plainResult(t, text, args)
 			for way, query := range b.writableWays(t, text, args...) {
 				ctx, end := b.begin(t)
 				assert.Equal(t, want, query(ctx), "%s: %s", way, text)

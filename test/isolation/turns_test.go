@@ -184,13 +184,14 @@ func TestAWaitForATurnEnds(t *testing.T) {
 			hasty := with(datasource.Config{LockWait: time.Millisecond})
 			for _, err := range []error{
 				run(hasty, inTx(0, sell)), run(hasty, autocommit(sell)),
+				run(hasty, inTx(0, sell+" AND kind = 0")), // it changes no row, but that answer depends on the held row
 				run(with(datasource.Config{LockWait: time.Hour, HoldWait: time.Millisecond}), inTx(0, sell)),
 				run(s.services[0], inTx(0, "SELECT sold FROM item WHERE id = 1 FOR UPDATE NOWAIT")),
 			} {
 				require.ErrorIs(t, err, tm.ErrLockConflict)
 				require.NotErrorIs(t, err, tm.ErrTimedOut)
 			}
-			require.NoError(t, run(hasty, inTx(0, sell+" AND kind = 0")), "it changes no row")
+			require.NoError(t, run(hasty, inTx(0, "UPDATE item SET sold = 1 WHERE kind = 0")), "it neither names nor changes the row")
 			for _, work := range []sale{inTx(0, sell), autocommit(sell)} {
 				require.ErrorIs(t, run(s.services[0], func(ctx context.Context, db *sql.DB) error {
 					ctx, cancel := context.WithCancel(ctx)

@@ -31,7 +31,7 @@ func (c *coordinator) Unwrap() rm.Coordinator { return c.Coordinator }
 func (c *coordinator) actorOf(xid, lockKey string) *actor {
 	a, _ := c.actors.Load(xid)
 	for table := range strings.SplitSeq(lockKey, ";") {
-		if !strings.HasPrefix(table, "ledger:") && !strings.HasPrefix(table, "price:") {
+		if !strings.HasPrefix(table, "ledger:") {
 			return a.(*actor)
 		}
 	}
