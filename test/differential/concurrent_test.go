@@ -146,7 +146,7 @@ func (l *till) open(t *testing.T, options string, schema []string) {
 	t.Cleanup(func() { assert.NoError(t, l.db.Close()) })
 	l.db.SetMaxIdleConns(buyers)
 	for _, text := range schema {
-		_, err := l.db.Exec(text)
+		_, err := l.db.ExecContext(datasource.AllowLocal(t.Context()), text)
 		require.NoError(t, err, text)
 	}
 }
@@ -275,7 +275,8 @@ func (l *till) race(t *testing.T, queues [][]purchase) {
 	if n := yielded.Load(); n > 0 {
 		t.Logf("%d waits were exceeded", n)
 	}
-	_, err := l.db.Exec(fmt.Sprintf("UPDATE product SET n = n + %d WHERE id = 30", sold.Load())) // undo the sales of lastItem, so that both databases agree
+	// Undo the sales of lastItem, so that both databases agree.
+	_, err := l.db.ExecContext(datasource.AllowLocal(t.Context()), fmt.Sprintf("UPDATE product SET n = n + %d WHERE id = 30", sold.Load()))
 	require.NoError(t, err)
 }
 

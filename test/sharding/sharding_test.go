@@ -130,7 +130,8 @@ func expectRefusals(t *testing.T, s server, proxy string) {
 	if proxy == shardingSphere {
 		require.NoError(t, err, "reads and local work are right")
 		db := open(t, connector)
-		execute(t, db, credit)
+		_, err = db.ExecContext(datasource.AllowLocal(ctx), credit)
+		require.NoError(t, err)
 		err = c.TM().Run(ctx, tm.Options{Name: "credit"}, func(ctx context.Context) error {
 			require.Equal(t, 101, balance(ctx, t, db, 1))
 			_, err := db.ExecContext(ctx, credit)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -23,7 +24,7 @@ func (s Suite[DB]) testConcurrentDebits(t *testing.T, server string) {
 	d := e.Database(t, server)
 	handle, err := s.Open(d.DB, server)
 	require.NoError(t, err)
-	require.NoError(t, s.Prepare(t.Context(), handle))
+	require.NoError(t, s.Prepare(datasource.AllowLocal(t.Context()), handle))
 
 	table, column, _ := strings.Cut(s.Counter, ".")
 	sum := func() int {

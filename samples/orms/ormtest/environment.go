@@ -41,6 +41,8 @@ type Environment struct {
 	// Isolation is the isolation setting of the data sources that Database opens. Changing it does not affect databases
 	// that are already open.
 	Isolation datasource.Isolation
+	// Without turns safeguards off in those data sources.
+	Without client.Safeguard
 
 	address string
 	client  *client.Client
@@ -139,7 +141,7 @@ func (e *Environment) Database(t *testing.T, server string) *Database {
 	dialect := dialects[driver]
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, dialect))
 	db, err := datasource.Open(t.Context(), e.client.RM(), datasource.Config{
-		Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters, Isolation: e.Isolation,
+		Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters, Isolation: e.Isolation, Without: e.Without,
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -72,7 +73,7 @@ func (s Suite[DB]) runOnServer(t *testing.T, server string) {
 	open := func(d *Database) testDatabase[DB] {
 		handle, err := s.Open(d.DB, server)
 		require.NoError(t, err)
-		require.NoError(t, s.Prepare(t.Context(), handle))
+		require.NoError(t, s.Prepare(datasource.AllowLocal(t.Context()), handle))
 		return testDatabase[DB]{d, handle}
 	}
 	// Each call runs on three databases. The first is never part of a global transaction. On the second, every global
@@ -119,7 +120,7 @@ func (s testDatabase[DB]) checkCommit(t *testing.T, e *Environment, call Call[DB
 		return nil
 	}, s.Database)
 	if !assert.NoError(t, err) {
-		_, err := call.Do(t.Context(), s.handle)
+		_, err := call.Do(datasource.AllowLocal(t.Context()), s.handle)
 		require.NoError(t, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/samples/orms/ormtest"
 	"github.com/qiao-tx/qiao/samples/orms/withgorm"
@@ -99,7 +100,7 @@ func TestManyCustomers(t *testing.T) {
 		sold      int
 	)
 	for _, name := range []string{"bob", "carl", "dora", "eve"} {
-		require.NoError(t, s.orders.deposit(t.Context(), name, 100_00))
+		require.NoError(t, s.orders.deposit(datasource.AllowLocal(t.Context()), name, 100_00))
 		customers.Go(func() {
 			for range 5 {
 				if _, err := s.buy(t.Context(), name, map[string]int{"chair": 1}); err == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"gorm.io/gorm"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/samples/orms/ormtest"
 	. "github.com/qiao-tx/qiao/samples/orms/withgorm"
@@ -46,16 +47,17 @@ var walletReads = []func(db *gorm.DB, w *wallet) error{
 func TestFirstThenSave(t *testing.T) {
 	declined := errors.New("declined")
 	for _, server := range []string{ormtest.MariaDB, ormtest.MySQL, ormtest.PostgreSQL, ormtest.SQLite} {
-		open := func(t *testing.T, isolation datasource.Isolation) (*tm.Manager, *gorm.DB) {
+		open := func(t *testing.T, isolation datasource.Isolation, without client.Safeguard) (*tm.Manager, *gorm.DB) {
 			e := ormtest.New(t)
-			e.Isolation = isolation
+			e.Isolation, e.Without = isolation, without
 			db, err := Open(e.Database(t, server).DB, server)
 			require.NoError(t, err)
-			require.NoError(t, errors.Join(db.AutoMigrate(&club{}, &wallet{}), db.Create(&club{Wallets: []wallet{{}}}).Error))
+			local := db.WithContext(datasource.AllowLocal(t.Context()))
+			require.NoError(t, errors.Join(local.AutoMigrate(&club{}, &wallet{}), local.Create(&club{Wallets: []wallet{{}}}).Error))
 			return e.TM(), db
 		}
-		t.Run(server+" revives a rolled-back change", func(t *testing.T) {
-			m, db := open(t, datasource.LockWrites)
+		t.Run(server+" revives a rolled-back change without CommittedReads", func(t *testing.T) {
+			m, db := open(t, datasource.LockWrites, client.CommittedReads)
 			var w wallet
 			require.NoError(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 				require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(other context.Context) error {
@@ -69,28 +71,30 @@ func TestFirstThenSave(t *testing.T) {
 			require.NoError(t, db.First(&w).Error)
 			require.Equal(t, 1001, w.Coins)
 		})
-		t.Run(server+" is right under LockReads", func(t *testing.T) {
-			m, db := open(t, datasource.LockReads)
-			var all sync.WaitGroup
-			for _, read := range walletReads {
-				all.Go(func() {
-					for i := range 10 {
-						outcome := []error{nil, declined}[i%2]
-						assert.ErrorIs(t, m.Run(t.Context(), tm.Options{Retries: 20}, func(ctx context.Context) error {
-							var w wallet
-							if err := read(db.WithContext(ctx), &w); err != nil {
-								return err
-							}
-							w.Coins += 1 + i%2*1000
-							return errors.Join(db.WithContext(ctx).Save(&w).Error, outcome)
-						}), outcome)
-					}
-				})
-			}
-			all.Wait()
-			var w wallet
-			require.NoError(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return db.WithContext(ctx).First(&w).Error }))
-			require.Equal(t, 5*len(walletReads), w.Coins)
-		})
+		for name, isolation := range map[string]datasource.Isolation{"by default": datasource.LockWrites, "under LockReads": datasource.LockReads} {
+			t.Run(server+" is right "+name, func(t *testing.T) {
+				m, db := open(t, isolation, 0)
+				var all sync.WaitGroup
+				for _, read := range walletReads {
+					all.Go(func() {
+						for i := range 10 {
+							outcome := []error{nil, declined}[i%2]
+							assert.ErrorIs(t, m.Run(t.Context(), tm.Options{Retries: 20}, func(ctx context.Context) error {
+								var w wallet
+								if err := read(db.WithContext(ctx), &w); err != nil {
+									return err
+								}
+								w.Coins += 1 + i%2*1000
+								return errors.Join(db.WithContext(ctx).Save(&w).Error, outcome)
+							}), outcome)
+						}
+					})
+				}
+				all.Wait()
+				var w wallet
+				require.NoError(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return db.WithContext(ctx).First(&w).Error }))
+				require.Equal(t, 5*len(walletReads), w.Coins)
+			})
+		}
 	}
 }
