@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -34,7 +35,8 @@ const (
 const independentRemedy = "list the nodes of one coordinator only; to use several servers, make them one cluster or give them one store (docs/cluster.md)"
 
 func independentError(a, b *link) error {
-	return fmt.Errorf("%s and %s are independent coordinators, which do not see each other's row locks", min(a.address, b.address), max(a.address, b.address))
+	return fmt.Errorf("%s and %s are %w, which do not see each other's row locks",
+		min(a.address, b.address), max(a.address, b.address), safeguard.ErrIndependentCoordinators)
 }
 
 // compareNodes compares the listed nodes whenever the set of connected nodes changes, until ctx ends. If the nodes

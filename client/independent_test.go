@@ -110,6 +110,19 @@ func TestIndependentCoordinatorsAreRefused(t *testing.T) {
 	})
 }
 
+// DegradeCheck gives up atomicity during an outage, not while the coordinators respond.
+func TestIndependentCoordinatorsAreNoReasonToDegrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := client.Config{DoNotWait: true, TM: tm.Config{DegradeCheck: &tm.DegradeCheck{}}}
+		c := open(t, cfg, namedTC(t, "a"), namedTC(t, "b"))
+		for range 30 {
+			require.ErrorContains(t, c.TM().Run(t.Context(), tm.Options{}, nothing), "independent coordinators")
+			time.Sleep(time.Second)
+		}
+		require.False(t, c.TM().Degraded())
+	})
+}
+
 func TestANodeThatStopsAnsweringStaysIndependent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, _ := loggingConfig()

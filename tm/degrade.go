@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/safeguard"
 )
 
 // DegradeCheck configures a fallback for coordinator outages, like Seata's client.tm.degradeCheck. When several
@@ -71,7 +73,7 @@ func (d *degradeTracker) record(ctx context.Context, err error) {
 	if d == nil || ctx.Err() != nil {
 		return
 	}
-	answered := !errors.Is(err, ErrUnavailable)
+	answered := !errors.Is(err, ErrUnavailable) || errors.Is(err, safeguard.ErrIndependentCoordinators)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// A response in normal mode, or a failure in degraded mode, is no reason to switch modes.

@@ -2,6 +2,12 @@
 // for users. The other safety checks have no switch.
 package safeguard
 
+import "errors"
+
+// ErrIndependentCoordinators marks the client's refusal of nodes that share no row locks. The refusal matches
+// tm.ErrUnavailable, but it is no outage, so it must not make tm.DegradeCheck give up transactions.
+var ErrIndependentCoordinators = errors.New("independent coordinators")
+
 // Set is a bit set of safeguards, combined with |. Code stores the set that is turned off, so that the zero value is safe.
 type Set uint32
 

@@ -101,7 +101,7 @@ func Packages() []Package {
 			[]string{"server/api", "server/backup", "storage/archive/sqlite", "server/signon", "server/console", "server/gateway", "server/internal/elected", "server/config", "client/naming", "internal/certs"}},
 		{"server/config", false, "the server's configuration: parsing, validation, defaults", []string{"server/operator", "server/internal/allowlist", "client/centre", "internal/textfile", "internal/duration", "internal/placeholder"}},
 
-		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/txlabel", "internal/txstack"}},
+		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/safeguard", "internal/txlabel", "internal/txstack"}},
 		{"rm", false, "the Resource interface, and a resource manager's requests to the coordinator", []string{"protocol/ext", "internal/backlog", "internal/inflight", "internal/phasetwo", "internal/rowdiff"}},
 		{"rm/internal/sharecheck", false, "lets a fence refuse an argument that phase one shares with phase two", nil},
 		{"rm/action", false, "shared by branches whose phases are functions: argument, time limit, repetition",
