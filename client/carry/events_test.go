@@ -74,7 +74,9 @@ func TestPeriods(t *testing.T) {
 		{"Go fails after Java has succeeded behind it", []action{replying(carrytest.ErrRefused, " ?1.a.")}, "f"},
 		{"a stream", []action{stream, javaFails, javaFails}, "uu"},
 		{"a provisional receipt", []action{replying(nil, " ?1.0a."), javaFails, javaFails}, "uu"},
-		{"an accepted error", []action{acceptedError, javaFails}, "u"},
+		{"an accepted error", []action{acceptedError}, "u"},
+		{"an accepted error excuses no later call", []action{acceptedError, javaFails}, "uf"},
+		{"an accepted error excuses no earlier call", []action{javaFails, acceptedError}, "fu"},
 		{"another way to pass the XID", []action{javaFails, handOn}, "u"},
 	} {
 		e := carrytest.Listen(t, nil)

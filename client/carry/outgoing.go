@@ -321,8 +321,7 @@ func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
 	case inflight.AcceptsErrors(ctx) && ctx.Err() == nil:
 		// Without a receipt, an error of the service, which the application accepts, cannot be distinguished from a
 		// lost reply. So do not blame unmarked branches on this call.
-		o.call.Withdraw()
-		inflight.ScopeOf(ctx).HandOn()
+		o.call.Excuse()
 	default:
 		o.call.Lose()
 	}

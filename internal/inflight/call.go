@@ -119,6 +119,10 @@ func (c *Call) Withdraw() { c.settle(ledger.Reply{Outcome: ledger.Withdrawn}) }
 // of a Java service, which the comparison cannot attribute to the call.
 func (c *Call) Lose() { c.settle(ledger.Reply{Outcome: ledger.Lost}) }
 
+// Excuse is like Lose, for a call whose error the application accepts. Branches
+// without marks that registered during the call may commit.
+func (c *Call) Excuse() { c.settle(ledger.Reply{Outcome: ledger.Excused}) }
+
 func (c *Call) settle(reply ledger.Reply) {
 	s := c.scope
 	if s == nil {

@@ -51,6 +51,8 @@ const (
 	Withdrawn
 	// Lost means that the call failed, and may have registered branches without marks.
 	Lost
+	// Excused is like Lost, but the application accepts the call's error, so its branches without marks may commit.
+	Excused
 	// Verified means that the call succeeded with a receipt.
 	Verified
 	// Unverified means that the call succeeded without a receipt.

@@ -167,9 +167,9 @@ func (l *Ledger) receipt(listSelf bool) ext.Receipt {
 	if l.config.ForwardedPath != "" {
 		r.Unverified = slices.Insert(r.Unverified, 0, l.config.ForwardedPath)
 	}
-	// If a handler may have unmarked branches that belong to none of its calls, it
+	// If a handler may have unmarked branches that belong to none of its successful calls, it
 	// signals that by listing a path that no call has.
-	if l.excusesAllPeriods() && l.config.Path != "" {
+	if l.config.Path != "" && (l.excusesAllPeriods() || slices.ContainsFunc(l.calls, (*Call).isExcused)) {
 		r.Unverified = slices.Insert(r.Unverified, 0, unusedPath)
 	}
 	return r

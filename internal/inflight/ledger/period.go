@@ -48,8 +48,10 @@ func (l *Ledger) excusesAllPeriods() bool { return l.handedOn || l.unmarkedBranc
 // excusesPeriods reports whether the call may have unmarked branches that are meant to commit.
 func (c *Call) excusesPeriods() bool {
 	isOpenStream := c.outcome == Unanswered && c.mayOutlast // mayOutlast: the service may keep working after its reply
-	return isOpenStream || len(c.receipt.Unverified) > 0
+	return isOpenStream || c.isExcused() || len(c.receipt.Unverified) > 0
 }
+
+func (c *Call) isExcused() bool { return c.outcome == Excused }
 
 // mayLeaveOrphans reports whether the call may have unmarked branches although its caller has not seen it succeed.
 func (c *Call) mayLeaveOrphans() bool {
@@ -67,10 +69,8 @@ func (c *Call) mayWorkAfterReply() bool {
 	return c.mayOutlast || slices.ContainsFunc(c.receipt.Unverified, hasZeroSegment)
 }
 
-// needsCheckpointAfter reports whether the outcome of c requires a new period for the next call.
-//
-// Failures are rare, so a checkpoint always follows a call that may have left orphans. After a success without a
-// receipt the checkpoint is optional, because it costs a write and is useful only if the next call fails.
+// needsCheckpointAfter reports whether the outcome of c requires a new period for the next call. A checkpoint follows a
+// call that may have left orphans, and a call that would otherwise excuse the branches of the next call.
 func (l *Ledger) needsCheckpointAfter(c *Call) bool {
 	if c.mayLeaveOrphans() {
 		return true

@@ -30,7 +30,7 @@ import (
 //	call A             begins the call A; options: name=NAME (by default A), key=KEY, type=TYPE, outlasts
 //	relay A path=P     replaces the path of A, as a proxy does
 //	verified A         A succeeds with receipt=(WORD,...), in the encoding of ext.Receipt; option: threw=EXCEPTION
-//	unverified A, replayed A, withdrawn A, lost A
+//	unverified A, replayed A, withdrawn A, lost A, excused A
 //	checkpoint         begins a checkpoint if one is due, and confirms it unless the option unconfirmed is given
 //	confirm period=N   confirms a checkpoint
 //	receipt, provisional, revocations [failed], periods, lost-call, stored-reply, hidden-error, names, activity
@@ -122,7 +122,7 @@ type script struct {
 }
 
 var outcomes = map[string]Outcome{
-	"verified": Verified, "unverified": Unverified, "replayed": Replayed, "withdrawn": Withdrawn, "lost": Lost,
+	"verified": Verified, "unverified": Unverified, "replayed": Replayed, "withdrawn": Withdrawn, "lost": Lost, "excused": Excused,
 }
 
 // run runs one step, and returns its result, or "" if it has none.
