@@ -71,10 +71,9 @@ func (p Propagation) String() string {
 // of the transaction. If ctx ends before the commit request is sent, Run rolls back. If ctx is cancelled later, Run
 // takes up to 10 s more to complete the request.
 //
-// Before it commits, Run waits for the database writes, TCC tries and unary calls that other goroutines have begun in
-// the transaction, but not for reads or streams. If such a write or try fails, Run rolls back and returns its error
-// with ErrRollbackOnly. Run cannot know of work that has not begun, so wait for your goroutines in fn, or start them
-// with [Go].
+// Wait for your goroutines in fn, or start them with [Go]. If a database write, a TCC try or a unary call is still
+// running when fn returns, Run rolls back with ErrRollbackOnly. Reads, streams and cancelled calls do not count. Run
+// cannot know of work that has not begun.
 //
 // Run returns nil only when the coordinator has decided to commit. If fn fails, Run returns fn's error. If the rollback
 // also fails, its error is joined to fn's, and the coordinator retries the rollback. If a participant in any service
