@@ -39,6 +39,9 @@ func TestKillWhileAWriterQueues(t *testing.T) {
 	}
 }
 
+// namesRows tells a request for locks from a keep-alive, which is an empty lock query.
+func namesRows(m protocol.Message) bool { return m.(*protocol.GlobalLockQuery).LockKey != "" }
+
 func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) {
 	holder := b.newOrder(modeAT, commit, ample)
 	waiter := b.newOrder(modeAT, true, ample)
@@ -65,7 +68,7 @@ func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) 
 	})
 	holderEnds := placeUntil(holder, holds)
 	b.arm(b.debit, beforeQueueing, 1, func() {
-		b.relay.Set(relay.Trap{Message: protocol.TypeGlobalLockQuery, Nth: 1, Fate: relay.Delivered, Act: func() { close(queues) }})
+		b.relay.Set(relay.Trap{Message: protocol.TypeGlobalLockQuery, Only: namesRows, Nth: 1, Fate: relay.Delivered, Act: func() { close(queues) }})
 	})
 	waiterEnds := placeUntil(waiter, queues)
 	if victim != nil {

@@ -44,6 +44,8 @@ const (
 // direction.
 type Trap struct {
 	Message protocol.TypeCode
+	// Only, if not nil, limits the trap to the messages for which it returns true. It must not call the relay.
+	Only func(protocol.Message) bool
 	// Nth selects the message to intercept, counting the messages of that type from the moment the trap is set. 1 means
 	// the next message.
 	Nth  int
@@ -267,7 +269,7 @@ func (r *Relay) matchTrap(rawFrame []byte) *Trap {
 		r.begunXIDs = append(r.begunXIDs, begun.XID)
 	}
 	for i, t := range r.traps {
-		if t.Message != m.TypeCode() {
+		if t.Message != m.TypeCode() || t.Only != nil && !t.Only(m) {
 			continue
 		}
 		t.Nth--
