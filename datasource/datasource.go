@@ -504,7 +504,7 @@ func PostgreSQLResourceID(dsn string) (string, error) {
 // WithGlobalLocks returns a context for work outside of global transactions that respects their locks, as Java's
 // @GlobalLock does. Give it to BeginTx, or to an autocommit statement:
 //
-//	tx, err := db.BeginTx(datasource.WithGlobalLocks(ctx), nil)
+//	tx, err := db.BeginTx(datasource.WithGlobalLocks(datasource.AllowLocal(ctx)), nil)
 //
 // A write or a SELECT … FOR UPDATE then waits for rows that an open global transaction has changed. It waits up to
 // Config.LockWait (default 3 s), and then fails with rm.ErrLockConflict. In an explicit local transaction,

@@ -240,7 +240,7 @@ var lockScenarios = []scenario{
 		name: "work outside of global transactions gives up", play: func(e *env) error {
 			holder := e.holder()
 			e.setLastXID(holder.XID())
-			ctx := datasource.WithGlobalLocks(e.t.Context())
+			ctx := datasource.WithGlobalLocks(datasource.AllowLocal(e.t.Context()))
 			require.NoError(e.t, e.add(ctx, 2, 1), "nobody holds this row")
 			err := errors.Join(e.add(ctx, 1, 100), e.local(ctx, "SELECT n FROM account WHERE id = 1 FOR UPDATE"))
 			require.NoError(e.t, holder.Commit(e.t.Context()))

@@ -83,7 +83,7 @@ func testXA(t *testing.T, tc *coordinator) {
 			}
 			begun = true
 			require.Eventually(t, func() bool {
-				_, err := maria.ExecContext(context.Background(), "UPDATE account SET money = money + 0")
+				_, err := maria.ExecContext(datasource.AllowLocal(context.Background()), "UPDATE account SET money = money + 0")
 				return err == nil
 			}, patience, 20*time.Millisecond, "the rows are not given back")
 			return tx.Commit()
