@@ -43,7 +43,7 @@ func TestBehindNginx(t *testing.T) {
 				orphan := string(ext.HazardOrphan)
 				report := regexp.MustCompile(".*" + orphan + ".*").FindString(r.logs["order"])
 				assert.Regexp(t, `127\.0\.0\.1:\d+:\d+`, report, "the XID")
-				assert.Contains(t, report, "tm.Config.Checked", "the remedy")
+				assert.Contains(t, report, "client.CheckedCommits", "the remedy")
 				assert.Positive(t, r.hazards)
 				assert.Contains(t, r.doctor, orphan)
 				t.Log(report)
