@@ -249,7 +249,8 @@ func (s *lampShop) saveStaleValue() error {
 	err := s.run(func(ctx context.Context) error {
 		var lamps int
 		require.NoError(s.t, s.db.QueryRowContext(ctx, "SELECT n FROM stock WHERE id = 1").Scan(&lamps))
-		if takeErr = s.run(s.take); takeErr != nil {
+		takeErr = s.run(s.take)
+		if takeErr != nil {
 			return takeErr
 		}
 		_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = ? WHERE id = 1", lamps+5)

@@ -11,7 +11,8 @@ import (
 )
 
 // Commit commits the transaction. A nil result means that the coordinator has decided to commit, although branches may
-// still be committing. Like Run, Commit first waits for work that other goroutines are doing in the transaction.
+// still be committing. Like Run, Commit first waits for the functions of [Go], and rolls back if a write or call of
+// its own is still running.
 //
 // Commit rolls back instead, and returns the reason, if the timeout has passed (ErrTimedOut), if a participant
 // prevented the commit (ErrRollbackOnly), or if ctx has ended.

@@ -61,9 +61,9 @@ func TestReceipts(t *testing.T) {
 
 func TestAcceptedWithoutWork(t *testing.T) {
 	call := route(t, false, func(c *gogin.Context) { c.Status(202) })
-	for checked, want := range map[bool]string{false: "status 202", true: "status 500"} {
+	for _, checked := range []bool{false, true} {
 		ctx, _ := carrytest.Begin(t, checked)
-		assert.ErrorContains(t, call(ctx), want)
+		assert.Regexp(t, "status 500: .* 202 Accepted before it had done any work", call(ctx))
 	}
 }
 

@@ -25,6 +25,8 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
@@ -304,4 +306,17 @@ func TestAFailedCallIsAnOrphanOnlyIfItsXABranchWrote(t *testing.T) {
 		}))
 		assert.Equal(t, hazard, l.hazard.Load(), statement)
 	}
+}
+
+// Seata's client sends the transaction with every call, also with those that are meant to outlast it.
+func TestSeatasCallerGetsStatus202(t *testing.T) {
+	request := httptest.NewRequest(nethttp.MethodPost, "/export", nil)
+	request.Header.Set(xid.Key, "127.0.0.1:8091:42")
+	ctx, reports := collectHazards(t.Context())
+	reply := httptest.NewRecorder()
+	joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(202) }).ServeHTTP(reply, request.WithContext(ctx))
+	assert.Equal(t, 202, reply.Code)
+	found := reports.Take()
+	require.Len(t, found, 1)
+	assert.Equal(t, ext.HazardEarlyReply, found[0].Kind)
 }

@@ -12,8 +12,8 @@ import (
 
 // This file tracks running writes and calls, so that a commit does not overtake
 // them. For example, a transaction's function starts an UPDATE in a goroutine and
-// returns. The commit must wait for that UPDATE. In a checked transaction,
-// Scope.End refuses the commit instead.
+// returns. Scope.End then refuses the commit. If the UPDATE belongs to other code
+// that has joined the transaction in this process, the commit waits for it.
 //
 // A Scope is one execution of code in a global transaction: either the function that
 // began it (the initiator), or one run of a request handler. An operation is
