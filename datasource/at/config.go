@@ -43,7 +43,8 @@ type Config struct {
 	// stored in the file.
 	ResourceID string
 
-	// Without turns safeguards off, in addition to those that the client has turned off; see datasource.Config.
+	// Without turns safeguards off, in addition to those that the client has turned off. It accepts
+	// client.CommittedReads and client.KeptUndoRecords, and ignores the others.
 	Without safeguard.Set
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.

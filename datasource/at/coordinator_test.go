@@ -38,8 +38,6 @@ type coordinator struct {
 	registering func(context.Context, rm.Registration) error
 	// registered is called after each registration.
 	registered func()
-	// checking is called before each lock query, outside of mu.
-	checking func()
 }
 
 func newCoordinator(t testing.TB) *coordinator {
@@ -59,7 +57,6 @@ func (c *coordinator) forget() {
 	c.nextID = 0
 	c.registering = nil
 	c.registered = nil
-	c.checking = nil
 }
 
 func (c *coordinator) RegisterResource(_ context.Context, r rm.Resource) error {
@@ -106,9 +103,6 @@ func (c *coordinator) ReportBranch(_ context.Context, r rm.Report) error {
 func (c *coordinator) CheckLocks(ctx context.Context, xid string, _ protocol.BranchType, resourceID, lockKey string) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
-	}
-	if c.checking != nil {
-		c.checking()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -219,6 +213,15 @@ func (c *coordinator) commit(xid string) {
 		status, err := c.resources[b.ResourceID].Commit(c.t.Context(), b)
 		require.NoError(c.t, err)
 		require.Equal(c.t, protocol.BranchPhaseTwoCommitted, status)
+	}
+}
+
+// resolve records an operator's confirmation that the transaction's rows are right, as qiao tx resolve does.
+func (c *coordinator) resolve(xid string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, b := range c.branches[xid] {
+		c.branches[xid][i].ApplicationData = ext.BranchResolved.AddTo(b.ApplicationData)
 	}
 }
 

@@ -15,6 +15,9 @@
 //	}
 //	db := sql.OpenDB(connector)
 //
+// Only package datasource refuses writes that have lost their transaction (client.StrictWrites), so prefer
+// datasource.Wrap to Open.
+//
 // AT refuses statements that it cannot undo. If another writer changes the rows outside of a global transaction, the
 // rollback stops with a [DirtyError] instead of overwriting that change. To prevent that, give such writers a context
 // from [WithGlobalLocks]. See docs/at.md.

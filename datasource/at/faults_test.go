@@ -321,7 +321,9 @@ func TestTheDriversAbilitiesStay(t *testing.T) {
 		require.NoError(t, rows.Scan(&id, &name))
 		assert.EqualValues(t, uint64(math.MaxUint64), id)
 		require.NoError(t, rows.Close())
+		assert.Equal(t, []string{"t:18446744073709551615"}, e.tc.lockKeys(x))
 
+		ctx, x = e.global()
 		tx, err := e.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		require.NoError(t, err)
 		_, err = tx.Exec("DELETE FROM t")

@@ -108,10 +108,10 @@ func TestASilentRollbackOnGaleraCommitsNothing(t *testing.T) {
 		requireUnchanged()
 	}
 
-	// A rollback has deleted the entry when it restores the account.
+	// A rollback has deleted the entry when it reads the account.
 	ctx, x := e.global()
 	require.NoError(t, book(ctx))
-	abortBefore.Store(new("UPDATE `account`"))
+	abortBefore.Store(new("FROM `account`"))
 	if _, err := e.tryRollback(x); err != nil {
 		e.tc.rollback(x)
 	}

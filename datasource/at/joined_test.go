@@ -145,11 +145,12 @@ func TestLocksOfJoinedRows(t *testing.T) {
 			"SELECT s.n FROM stock s JOIN want w ON w.id = s.id FOR UPDATE",
 			"SELECT MAX(s.n) FROM stock s, want w WHERE w.id = s.id FOR UPDATE",
 		} {
-			ctx, _ = e.global()
+			ctx, x = e.global()
 			_, err := e.db.ExecContext(ctx, query)
 			require.ErrorIs(t, err, rm.ErrLockConflict, query)
 			_, err = e.db.ExecContext(ctx, query[:len(query)-len(" FOR UPDATE")]+" AND s.id = 1 FOR UPDATE")
 			require.NoError(t, err, query)
+			e.tc.rollback(x)
 		}
 		e.tc.release("another")
 	})

@@ -351,22 +351,28 @@ func TestSelectForUpdateShowsNoRowThatItDidNotCheck(t *testing.T) {
 			"SELECT n FROM shown WHERE n >= 20 FOR UPDATE SKIP LOCKED",
 			"SELECT SUM(s.n) FROM stock s JOIN stock o ON o.id = s.id WHERE s.n >= 20 FOR UPDATE SKIP LOCKED",
 		} {
-			ctx, _ := e.global()
+			ctx, x := e.global()
 			other, otherXID := e.global()
 			writing, err := e.db.BeginTx(other, nil)
 			require.NoError(t, err)
 			_, err = writing.Exec("UPDATE stock SET n = 90 WHERE id = 2")
 			require.NoError(t, err)
 			var once sync.Once
-			e.tc.checking = func() { once.Do(func() { assert.NoError(t, writing.Commit()) }) }
+			e.tc.registering = func(_ context.Context, r rm.Registration) error {
+				if r.XID == x {
+					once.Do(func() { assert.NoError(t, writing.Commit()) })
+				}
+				return nil
+			}
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			var n int
 			require.NoError(t, tx.QueryRow(query).Scan(&n), query)
 			assert.Equal(t, 30, n, query)
-			e.tc.checking = nil
+			e.tc.registering = nil
 			require.NoError(t, tx.Rollback())
 			e.tc.rollback(otherXID)
+			e.tc.rollback(x)
 		}
 	})
 }

@@ -87,6 +87,12 @@ func (e *env) rollsBackQuietly(b rm.Branch, flags ...ext.BranchFlag) {
 	require.Empty(e.t, hazards)
 }
 
+// unchecked returns a branch as the previous release may have registered it, without ext.BranchChecked.
+func unchecked(b rm.Branch) rm.Branch {
+	b.ApplicationData = strings.Replace(b.ApplicationData, ","+string(ext.BranchChecked), "", 1)
+	return b
+}
+
 func (e *env) upsertOfOne() string {
 	if e.dialect == schema.MySQL {
 		return addGoods + "(1, 1, 0, 0, 0) ON DUPLICATE KEY UPDATE n = 99, price = 5"
@@ -106,7 +112,7 @@ func TestOutsideWriterUndoesARow(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				want := e.in(t).resetGoods()
-				b := e.branchThenOutside(c[0], c[1])
+				b := unchecked(e.branchThenOutside(c[0], c[1]))
 				hazards, stopped := e.rollBackWith(b)
 				require.Empty(t, stopped)
 				require.Len(t, hazards, 1)
@@ -115,16 +121,16 @@ func TestOutsideWriterUndoesARow(t *testing.T) {
 				require.Contains(t, hazards[0].Cause, "goods, row id=")
 				e.rollsBackQuietly(b) // phase two is repeated
 
-				e.rollsBackQuietly(e.branchThenOutside(c[0], c[1]), ext.BranchRetried)
+				e.rollsBackQuietly(unchecked(e.branchThenOutside(c[0], c[1])), ext.BranchRetried)
 
 				b = e.branchThenOutside(c[0], c[1])
-				hazards, stopped = e.rollBackWith(b, ext.BranchChecked)
+				hazards, stopped = e.rollBackWith(b)
 				require.Len(t, hazards, 1)
 				require.Contains(t, stopped, "qiao tx resolve")
 				require.NotContains(t, stopped, "CompareChangedOnly")
-				_, stopped = e.rollBackWith(b, ext.BranchChecked, ext.BranchRetried)
+				_, stopped = e.rollBackWith(b, ext.BranchRetried)
 				require.NotEmpty(t, stopped)
-				e.rollsBackQuietly(b, ext.BranchChecked, ext.BranchResolved)
+				e.rollsBackQuietly(b, ext.BranchResolved)
 				require.Equal(t, want, e.dumpGoods())
 			})
 		}
@@ -145,7 +151,7 @@ func TestOutsideWriterIsNotBlamedForTheRollbackItself(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				want := e.in(t).resetGoods()
-				e.rollsBackQuietly(e.branchThenOutside(statements, ""), ext.BranchChecked)
+				e.rollsBackQuietly(e.branchThenOutside(statements, ""))
 				require.Equal(t, want, e.dumpGoods())
 			})
 		}
@@ -156,7 +162,7 @@ func TestOutsideWriterIsNotBlamedForATrigger(t *testing.T) {
 	e := onSQLite(t, settings{config: func(c *at.Config) { c.TrustedTriggers = "restock" }}, goods...)
 	want := e.resetGoods()
 	e.run("CREATE TRIGGER restock AFTER DELETE ON offer BEGIN " + addOne + "; END")
-	e.rollsBackQuietly(e.branchThenOutside(sellOne+";INSERT INTO offer VALUES (2, 1, 0)", ""), ext.BranchChecked)
+	e.rollsBackQuietly(e.branchThenOutside(sellOne+";INSERT INTO offer VALUES (2, 1, 0)", ""))
 	require.Equal(t, want, e.dumpGoods())
 }
 
@@ -194,7 +200,7 @@ func TestOutsideWriterChangesOtherColumns(t *testing.T) {
 				require.Equal(t, c.helps, strings.Contains(stopped, "CompareChangedOnly"), stopped)
 				require.Equal(t, found, e.dumpGoods())
 
-				hazards, stopped := lenient.in(t).rollBackWith(b, ext.BranchChecked)
+				hazards, stopped := lenient.in(t).rollBackWith(b)
 				require.Empty(t, hazards)
 				require.Equal(t, c.helps, stopped == "", stopped)
 				require.NotContains(t, stopped, "CompareChangedOnly")
@@ -232,6 +238,6 @@ func TestOutsideWriterKeepsItsTimeOfUpdate(t *testing.T) {
 		e.rollsBackQuietly(e.branchThenOutside("UPDATE goods SET n = 7;"+sellOne, viewGoods+", seen = '2030-01-01' WHERE id = 1"))
 		require.Equal(t, "100|1|2030-01-01 00:00:00.000\n100|0|2001-01-01 00:00:00.000\n",
 			e.dump("SELECT n, views, CAST(seen AS CHAR) FROM goods ORDER BY id"))
-		e.reopen(settings{}).rollsBackQuietly(e.branchThenOutside("UPDATE goods SET seen = NOW()", viewGoods), ext.BranchChecked)
+		e.reopen(settings{}).rollsBackQuietly(e.branchThenOutside("UPDATE goods SET seen = NOW()", viewGoods))
 	})
 }

@@ -24,7 +24,8 @@ func TestPartitionedTables(t *testing.T) {
 			require.Equal(t, before, e.dump("SELECT * FROM visit ORDER BY id"), statement)
 			assert.Equal(t, "0", e.undoRows())
 		}
-		ctx, _ := e.global()
+		ctx, x := e.global()
+		defer e.tc.rollback(x)
 		rows, err := e.db.QueryContext(ctx, "SELECT note FROM visit WHERE id = 2 FOR UPDATE")
 		require.NoError(t, err)
 		assert.Equal(t, []string{"b"}, column(t, rows, nil))

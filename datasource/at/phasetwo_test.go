@@ -56,7 +56,7 @@ func TestDirtyRowsAreReportedAndLeft(t *testing.T) {
 	})
 }
 
-// A rollback succeeds if its rows have already been restored by hand.
+// A rollback succeeds if its rows have already been restored by hand, and an operator has confirmed that.
 func TestRowsThatAreBackAlready(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -67,6 +67,9 @@ func TestRowsThatAreBackAlready(t *testing.T) {
 		e.run("UPDATE stock SET n = 10 WHERE id = 1")
 		e.run("INSERT INTO stock VALUES (2, 20, 'b')")
 		e.run("DELETE FROM stock WHERE id = 4")
+		_, err := e.tryRollback(x)
+		require.ErrorIs(t, err, at.ErrDirty)
+		e.tc.resolve(x)
 		e.tc.rollback(x)
 		assert.Equal(t, before, e.dump(allStock))
 		assert.Equal(t, "0", e.undoRows())

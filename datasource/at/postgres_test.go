@@ -69,7 +69,7 @@ func TestReturning(t *testing.T) {
 			require.NoError(t, err)
 			assert.EqualValues(t, 2, count)
 			require.NoError(t, tx.Commit())
-			assert.Equal(t, []string{"made:1,2", "stock:1,2,11,13"}, sortedLocks(e.tc.lockKeys(x)))
+			assert.Equal(t, []string{"made:1,2", "stock:3,1", "stock:1,2,11,13"}, sortedLocks(e.tc.lockKeys(x)), "INSERT … SELECT locks the rows that it reads")
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump(allStock))
 			assert.Equal(t, "0\n", e.dump("SELECT COUNT(*) FROM made"))
@@ -299,7 +299,7 @@ func TestPostgresHazardsAreRefused(t *testing.T) {
 	assert.Equal(t, "1|1|1\n1|1|1\n1|1\n", e.dump("SELECT * FROM parent")+e.dump("SELECT * FROM child")+e.dump("SELECT * FROM audited"))
 }
 
-// A SELECT … FOR UPDATE checks the global locks of exactly the rows that it returns.
+// A SELECT … FOR UPDATE takes the global locks of exactly the rows that it returns.
 func TestPostgresSelectForUpdate(t *testing.T) {
 	e := onPostgres(t, settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}, stock...)
 	e.tc.hold("other", e.id, "stock:2")
@@ -321,7 +321,7 @@ func TestPostgresSelectForUpdate(t *testing.T) {
 	n, err := result.RowsAffected()
 	require.NoError(t, err)
 	assert.EqualValues(t, 2, n)
-	assert.Empty(t, e.tc.branchesOf(x))
+	assert.Equal(t, []string{"stock:1", "stock:3"}, e.tc.lockKeys(x))
 	e.requireClean("stock")
 }
 
@@ -377,7 +377,7 @@ func TestOrderOfLockedRowsOnPostgres(t *testing.T) {
 		"SELECT id, n FROM stock AS s ORDER BY n, id FOR UPDATE":   {2, 1},
 		"SELECT s.* FROM stock AS s ORDER BY s.id DESC FOR UPDATE": {2, 1},
 	} {
-		ctx, _ := e.global()
+		ctx, x := e.global()
 		rows, err := e.db.QueryContext(ctx, query)
 		require.NoError(t, err, query)
 		var ids []int
@@ -389,5 +389,6 @@ func TestOrderOfLockedRowsOnPostgres(t *testing.T) {
 		require.NoError(t, rows.Err())
 		require.NoError(t, rows.Close())
 		assert.Equal(t, want, ids, query)
+		e.tc.commit(x)
 	}
 }

@@ -186,6 +186,9 @@ func TestHiddenRowsAreNotTakenForUndone(t *testing.T) {
 			require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status, err)
 			require.Regexp(t, "row-level security|policies", err.Error())
 			y.run(c.repair)
+			if name == "a moved row" { // the repair has undone the row
+				y.tc.resolve(x)
+			}
 			y.tc.rollback(x)
 			require.Equal(t, before, y.dump(allDocs))
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -368,7 +369,12 @@ func TestChangedSchemaIsNoticed(t *testing.T) {
 }
 
 func TestSelectForUpdateChecksGlobalLocks(t *testing.T) {
-	onEachDatabase(t, settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}, stock, func(t *testing.T, e *env) {
+	t.Run("and takes them by default", func(t *testing.T) { testSelectForUpdate(t, 0, []string{"stock:1", "stock:2"}) })
+	t.Run("without CommittedReads", func(t *testing.T) { testSelectForUpdate(t, safeguard.CommittedReads, nil) })
+}
+
+func testSelectForUpdate(t *testing.T, without safeguard.Set, lockKeys []string) {
+	onEachDatabase(t, settings{config: func(c *at.Config) { c.LockWait, c.HoldWait, c.Without = 30e6, 20e6, without }}, stock, func(t *testing.T, e *env) {
 		e.tc.hold("other", e.id, "stock:2")
 		ctx, x := e.global()
 		read := func(q interface {
@@ -392,7 +398,7 @@ func TestSelectForUpdateChecksGlobalLocks(t *testing.T) {
 		e.tc.release("other")
 		require.NoError(t, read(tx, 2), "the transaction is still usable")
 		require.NoError(t, tx.Commit())
-		assert.Empty(t, e.tc.branchesOf(x), "reading makes no branch")
+		assert.Equal(t, lockKeys, e.tc.lockKeys(x))
 
 		s, err := e.db.PrepareContext(ctx, "SELECT n FROM stock WHERE id = ? FOR UPDATE")
 		require.NoError(t, err)

@@ -27,6 +27,7 @@ type reserving struct {
 }
 
 func (r *reserving) wrap(c *at.Config)                          { r.Coordinator, c.Coordinator = c.Coordinator, r }
+func (r *reserving) Unwrap() rm.Coordinator                     { return r.Coordinator }
 func (*reserving) Reservations() (supported, bypassed bool)     { return true, true }
 func (*reserving) ReleaseLocks(context.Context, rm.Reservation) {}
 
@@ -45,7 +46,7 @@ func withReservations(c *at.Config) { new(reserving).wrap(c) }
 func (e *env) affectsOneRow(statements map[string][]any) {
 	for statement, args := range statements {
 		for _, first := range []bool{true, false} {
-			ctx, _ := e.global()
+			ctx, x := e.global()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(e.t, err)
 			if !first {
@@ -57,6 +58,7 @@ func (e *env) affectsOneRow(statements map[string][]any) {
 				assert.Equal(e.t, int64(1), n, statement)
 			}
 			require.NoError(e.t, tx.Rollback())
+			e.tc.release(x)
 		}
 	}
 }
@@ -249,7 +251,7 @@ func TestALockingReadQueuesForItsOwnRowsOnly(t *testing.T) {
 			"SELECT * FROM stock AS s WHERE s.n >= ? ORDER BY n LIMIT 1 for  update",
 		} {
 			r.last.Store("")
-			ctx, _ := e.global()
+			ctx, x := e.global()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.Exec("SELECT 1")
@@ -258,6 +260,7 @@ func TestALockingReadQueuesForItsOwnRowsOnly(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, errors.Join(rows.Err(), rows.Close(), tx.Rollback()))
 			assert.Equal(t, "stock:2", r.last.Load(), query)
+			e.tc.release(x)
 		}
 	})
 }

@@ -40,6 +40,7 @@ func TestUniqueValuesAreLocked(t *testing.T) {
 			}
 			e.exec(second, c.free)
 			e.tc.rollback(x)
+			e.tc.rollback(y)
 			if c.second != "" {
 				third, z := e.global()
 				_, err := e.db.ExecContext(third, c.second)
@@ -47,7 +48,6 @@ func TestUniqueValuesAreLocked(t *testing.T) {
 				require.NotErrorIs(t, err, rm.ErrLockConflict)
 				e.tc.rollback(z)
 			}
-			e.tc.rollback(y)
 			require.Equal(t, before, e.dump(all))
 		}
 		ctx, x := e.global()
