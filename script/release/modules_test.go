@@ -47,39 +47,101 @@ func TestEveryModuleCanBeFetchedFirst(t *testing.T) {
 		if m.dir == "client/pixiu" && !*long { // its libraries are hundreds of megabytes
 			continue
 		}
-		dir, name := t.TempDir(), path.Join(rootModule, m.dir)
-		fetch := func(args ...string) string {
-			cmd := exec.CommandContext(t.Context(), "go", args...)
-			cmd.Dir = dir
-			cmd.Env = append(os.Environ(),
-				"GOMODCACHE="+cache, "GOFLAGS=-mod=mod -modcacherw -trimpath", "GOWORK=off", "GOBIN="+dir,
-				"GOPRIVATE="+rootModule, // bypasses the proxy and the checksum database for Qiao
-				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+rootModule,
-			)
-			text, err := cmd.CombinedOutput()
-			require.NoError(t, err, "go %s: %s", strings.Join(args, " "), text)
-			return string(text)
-		}
-		fetch("mod", "init", "example.com/user")
-		fetch("get", name+"@"+version)
-		if m.dir != "." {
-			assert.Equal(t, rootModule+" "+version+"\n", fetch("list", "-m", rootModule))
-		}
-		if !*long {
-			continue
-		}
-		use := name
-		if m.dir == "." {
-			use = rootModule + "/client"
-			fetch("install", rootModule+"/cmd/qiao@"+version)
-			text, err := exec.CommandContext(t.Context(), filepath.Join(dir, "qiao"), "version").Output()
-			require.NoError(t, err)
-			assert.Contains(t, string(text), "qiao "+version+"\n")
-		}
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte("package main\n\nimport _ \""+use+"\"\n\nfunc main() {}\n"), 0o600))
-		fetch("build", "-o", "program", ".")
+		t.Run(m.dir, func(t *testing.T) {
+			user, name := newUserModule(t, repository, cache), path.Join(rootModule, m.dir)
+			user.run("get", name+"@"+version)
+			assert.Equal(t, rootModule+" "+version+"\n", user.run("list", "-m", rootModule))
+			if !*long {
+				return
+			}
+			if m.dir == "." {
+				user.run("install", "-trimpath", rootModule+"/cmd/qiao@"+version)
+				text, err := exec.CommandContext(t.Context(), filepath.Join(user.dir, "qiao"), "version").Output()
+				require.NoError(t, err)
+				assert.Contains(t, string(text), "qiao "+version+"\n")
+			}
+			// The versions that go mod tidy selects must compile with every package that a user can import.
+			program := "package main\n\n"
+			for _, imported := range importablePackages(t, m) {
+				program += "import _ \"" + imported + "\"\n"
+			}
+			user.write("main.go", program+"\nfunc main() {}\n")
+			user.run("mod", "tidy")
+			user.build()
+		})
 	}
 	assert.Equal(t, 9, fetched, "the root, and the modules below client")
+}
+
+// importablePackages lists the packages of m that are neither programs, internal packages nor the repository's own tests
+// and tools.
+func importablePackages(t *testing.T, m module) (packages []string) {
+	list, err := output(t.Context(), filepath.Join(treeRoot(t), m.dir), "go", "list", "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, "./...")
+	require.NoError(t, err)
+	for _, name := range strings.Fields(list) {
+		if !strings.Contains(name+"/", "/internal/") && (module{dir: strings.TrimPrefix(name, rootModule+"/")}).isPublic() {
+			packages = append(packages, name)
+		}
+	}
+	require.NotEmpty(t, packages)
+	return packages
+}
+
+// userModule is a new module outside of the checkout, which downloads Qiao as its users do.
+type userModule struct {
+	t   *testing.T
+	dir string
+	env []string
+}
+
+// newUserModule creates a module for which Git uses repository in place of Qiao's public repository. Its downloads go to
+// the module cache in the directory cache.
+func newUserModule(t *testing.T, repository, cache string) *userModule {
+	dir := t.TempDir()
+	user := &userModule{t: t, dir: dir, env: append(os.Environ(),
+		"GOMODCACHE="+cache, "GOFLAGS=-modcacherw", "GOWORK=off", "GOBIN="+dir,
+		"GOPRIVATE="+rootModule, // bypasses the proxy and the checksum database for Qiao
+		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+rootModule,
+	)}
+	user.run("mod", "init", "example.com/user")
+	return user
+}
+
+// run runs the go command in the module, and returns its output.
+func (u *userModule) run(args ...string) string {
+	cmd := exec.CommandContext(u.t.Context(), "go", args...)
+	cmd.Dir = u.dir
+	cmd.Env = u.env
+	text, err := cmd.CombinedOutput()
+	require.NoError(u.t, err, "go %s: %s", strings.Join(args, " "), text)
+	return string(text)
+}
+
+func (u *userModule) write(name, text string) {
+	file := filepath.Join(u.dir, name)
+	require.NoError(u.t, os.MkdirAll(filepath.Dir(file), 0o700))
+	require.NoError(u.t, os.WriteFile(file, []byte(text), 0o600))
+}
+
+// build compiles the module's programs with the versions in its go.mod, and returns the directory of the executables.
+//
+// Go's build cache knows a package by its directory, so a build in the temporary module cache would compile every
+// library again. build therefore takes the libraries from the real module cache, which must never get Qiao. A copy of
+// go.mod points at the files of Qiao that the module has downloaded.
+func (u *userModule) build() (programs string) {
+	programs = u.t.TempDir()
+	goMod := filepath.Join(u.t.TempDir(), "go.mod")
+	for _, name := range []string{"go.mod", "go.sum"} {
+		text, err := os.ReadFile(filepath.Join(u.dir, name))
+		require.NoError(u.t, err)
+		require.NoError(u.t, os.WriteFile(filepath.Join(filepath.Dir(goMod), name), text, 0o600))
+	}
+	for downloaded := range strings.Lines(u.run("list", "-m", "-f", "{{.Path}}={{.Dir}}", rootModule+"...")) {
+		u.run("mod", "edit", "-replace", strings.TrimSpace(downloaded), goMod)
+	}
+	_, err := output(u.t.Context(), u.dir, "go", "build", "-modfile", goMod, "-o", programs, "./...")
+	require.NoError(u.t, err)
+	return programs
 }
 
 func treeRoot(t *testing.T) string {
