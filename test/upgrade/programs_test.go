@@ -39,7 +39,8 @@ var samples = []struct{ dir, command, output string }{
 	{"shop", "run . --mode at --rpc triple", "consistent: yes"},
 	{"orders", "run .", "The books are exact"},
 	{"shards", "run .", `: committed, balances \[70 130\]\n.*: rolled back, balances \[70 130\]`},
-	{"orms", "run ./shop", `(?s)order 1 for .*refused: .*order \d for `},
+	{"orms", "run ./shop", `(?s)order 1 for 8000 cents.*refused: sold out.*refused: the account does not have enough money`},
+	{"orms", "generate ./withent", "^"},
 	{"orms", "build ./with...", "^"},
 	{"dubbo", "run .", "consistent: yes"},
 	{"dubbo", "build -o bin/ ./gateway", "^"}, // It needs a gateway to run.
@@ -87,6 +88,17 @@ var (
 	programFile = regexp.MustCompile(`^(samples/|internal/|README\.md$|docs/(quick-start|services|messages|saga|tcc)\.md$)`)
 )
 
+// exampleHelpers supplies what two of the release's examples take from the tests of their packages.
+var exampleHelpers = map[string]string{
+	"rm/tcc/fence/helper_test.go": `package fence_test; import _ "modernc.org/sqlite"`,
+	"rm/tcc/remote/helper_test.go": `package remote_test
+		import ("context"; "github.com/qiao-tx/qiao/rm")
+		const theXID = "tc:8091:42"
+		type registry struct{ rm.Coordinator }
+		func (*registry) RegisterResource(context.Context, rm.Resource) error { return nil }
+		func (*registry) RegisterBranch(context.Context, rm.Registration) (int64, error) { return 1, nil }`,
+}
+
 func newUserTree(t *testing.T) *userTree {
 	program := testenv.QiaoProgram(t)
 	t.Setenv(testenv.QiaoVariable, program)
@@ -96,6 +108,9 @@ func newUserTree(t *testing.T) *userTree {
 	u.env = []string{"GOWORK=off", "GOFLAGS=" + os.Getenv("GOFLAGS") + " -mod=mod -buildvcs=false"}
 	u.copyWorkingTree(t)
 	u.copyRelease(t, testenv.Qiao(t).Address())
+	for name, text := range exampleHelpers {
+		u.write(t, name, text)
+	}
 	return u
 }
 
@@ -132,7 +147,10 @@ func (u *userTree) copyRelease(t *testing.T, coordinator string) {
 		}
 		content, err := fs.ReadFile(release, name)
 		require.NoError(t, err)
-		text := relocate.Replace(string(content))
+		text := string(content)
+		if !isExample { // An example that runs starts its own coordinator.
+			text = relocate.Replace(text)
+		}
 		if helper, ok := strings.CutPrefix(name, "internal/"); ok {
 			u.write(t, "internal/release/"+helper, text)
 			return nil
@@ -147,7 +165,7 @@ func (u *userTree) copyRelease(t *testing.T, coordinator string) {
 		u.write(t, name, text)
 		if isExample {
 			m := supported.ModuleOf(u.dir, path.Dir(name))
-			u.examples[m] = append(u.examples[m], filepath.Join(u.dir, path.Dir(name)))
+			u.examples[m] = append(u.examples[m], "./"+strings.TrimPrefix(path.Dir(name)+"/", m+"/"))
 		}
 		return nil
 	}))
