@@ -123,13 +123,13 @@ func (k *link) run(ctx context.Context) {
 }
 
 // selectAddress sets the address to dial to the candidate at addressIndex, wrapping around. The candidates are
-// k.addresses and the address that the node has announced, if it is connected to this node.
+// k.addresses and the addresses that the node has announced, if it is connected to this node.
 func (k *link) selectAddress(addressIndex int) {
 	k.owner.mu.Lock()
 	defer k.owner.mu.Unlock()
 	candidates := k.addresses
 	if c := k.owner.callers[k.peer.Name]; c != nil {
-		candidates = append(slices.Clone(candidates), c.address)
+		candidates = slices.Concat(candidates, c.addresses)
 	}
 	k.peer.Address = candidates[addressIndex%len(candidates)]
 }

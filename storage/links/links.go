@@ -72,10 +72,9 @@ type Links struct {
 
 // caller describes the incoming connections from one other node.
 type caller struct {
-	// connections is the number of open connections.
-	connections int
-	// address is the address that the node announced in its Hello.
-	address string
+	// addresses holds, for each open connection, the address that the node announced in its Hello. They differ if the
+	// node has moved, and a connection from its old address has not ended yet.
+	addresses []string
 }
 
 // New returns a Links without any connections. Call Follow to set the nodes to connect to.
@@ -109,7 +108,7 @@ func (l *Links) Peers() (all []Peer) {
 	for _, link := range l.links {
 		p := link.peer
 		if c := l.callers[p.Name]; c != nil {
-			p.Calls = c.connections
+			p.Calls = len(c.addresses)
 		}
 		all = append(all, p)
 	}
@@ -403,9 +402,13 @@ func (l *Links) countIncoming(theirs *Hello, change int) {
 		c = new(caller)
 		l.callers[theirs.Name] = c
 	}
-	c.connections += change
-	c.address = theirs.Address
-	if c.connections == 0 {
+	if change > 0 {
+		c.addresses = append(c.addresses, theirs.Address)
+	} else {
+		i := slices.Index(c.addresses, theirs.Address)
+		c.addresses = slices.Delete(c.addresses, i, i+1)
+	}
+	if len(c.addresses) == 0 {
 		delete(l.callers, theirs.Name)
 	}
 	if k := l.links[theirs.Name]; k != nil {

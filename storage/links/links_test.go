@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,5 +252,39 @@ func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 		}
 		require.NoError(t, theirs.Close())
 		require.NoError(t, <-written)
+	})
+}
+
+// The connection from a node's old address may outlast the first connection from its new address.
+func TestAMovedNodeIsDialedAfterItsOldConnectionEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var newAddressWasDialed atomic.Bool
+		dial := func(_ context.Context, _, address string) (net.Conn, error) {
+			if address == "new:1" {
+				newAddressWasDialed.Store(true)
+			}
+			return nil, errors.New("connection refused")
+		}
+		l := New(&fakeNode{}, dial, slog.New(slog.DiscardHandler))
+		defer l.Close()
+		callFrom := func(address string) net.Conn {
+			ours, theirs := net.Pipe()
+			go func() { _ = l.Serve(theirs) }()
+			hello := Hello{Member: Member{Name: "b", Address: address}, Cluster: "shop", ID: 2, Timeout: time.Second, To: "a", features: allFeatures}
+			require.NoError(t, writeHello(ours, Opening, &hello))
+			answer, err := readReply(ours, "a")
+			require.NoError(t, err)
+			require.Empty(t, answer.Refused)
+			synctest.Wait()
+			return ours
+		}
+		old := callFrom("old:1")
+		callFrom("new:1")
+		require.NoError(t, old.Close())
+		synctest.Wait()
+
+		l.Follow([]Member{{Name: "b", Address: "old:1"}}, nil)
+		time.Sleep(3 * maxRedialDelay)
+		require.True(t, newAddressWasDialed.Load())
 	})
 }
