@@ -102,8 +102,8 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 	h := stockOnSQLite(t)
 	h.exec("ALTER TABLE stock ADD views INT")
 	// sell takes 1 of the 100 items, lets a job outside the transaction write the row, and rolls back.
-	sell := func(checked bool, item, job string, operate func(x string)) {
-		c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: checked}})
+	sell := func(without client.Safeguard, item, job string, operate func(x string)) {
+		c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", Without: without})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(context.Background())) }()
 		db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: h.driver, DSN: h.dsn, CompareChangedOnly: true})
@@ -123,25 +123,29 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 			operate(x)
 		}
 	}
-	sell(true, "viewed", "views = 1", nil)
-	sell(false, "by hand", "amount = 7", func(x string) {
-		h.exec("UPDATE stock SET amount = 100")
+	const none client.Safeguard = 0
+	sell(none, "viewed", "views = 1", nil)
+	sell(none, "by hand", "amount = 7", func(x string) {
+		h.exec("UPDATE stock SET amount = 99 WHERE item = 'by hand'") // its value after the transaction
 		h.run("tx", "retry", x, "--reason", "put back")
 	})
+	require.Equal(t, 100, h.amount("by hand"))
 	h.requireHazards(ext.HazardAlreadyUndone, 0)
 
-	sell(false, "lost", "amount = amount + 1", nil)
-	h.requireHazards(ext.HazardAlreadyUndone, 1)
-	sell(true, "kept", "amount = amount + 1, views = 1", func(x string) {
+	keepTheJobsWrite := func(x string) {
 		require.Contains(t, h.run("tx", "show", x), "amount before 100, after 99, found 100")
 		h.failsWith("has not ended", "tx", "retry", x, "--reason", "too early")
 		script := h.run("tx", "sql", "--amount", "amount")
 		h.exec(script)
 		h.run("tx", "retry", x, "--reason", "set aside")
 		h.exec(script)
-	})
+	}
+	sell(client.CheckedCommits, "unchecked", "amount = amount + 1", keepTheJobsWrite)
+	require.Equal(t, 101, h.amount("unchecked"))
+	h.requireHazards(ext.HazardAlreadyUndone, 1)
+	sell(none, "kept", "amount = amount + 1, views = 1", keepTheJobsWrite)
 	require.Equal(t, 101, h.amount("kept"))
-	sell(true, "right", "amount = 100", func(x string) {
+	sell(none, "right", "amount = 100", func(x string) {
 		d := h.awaitStuck()
 		offer := offered(&d, operator.Resolve)
 		require.Nil(t, offer.Work, "without its undo record, the branch's other rows would stay changed")
@@ -190,7 +194,7 @@ func TestTheTimelineShowsACallWithoutAReceipt(t *testing.T) {
 
 func TestAHazardNamesItsOrder(t *testing.T) {
 	h := stockOnSQLite(t)
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: true}})
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock"})
 	require.NoError(t, err)
 	db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: h.driver, DSN: h.dsn})
 	require.NoError(t, err)

@@ -280,7 +280,7 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 	}
 	r := start("waits", func(r *repair, c *saga.Context) (receipt, error) {
 		_, _ = r.step(c, "reserve", "release")
-		return saga.Await[receipt](c, "paid", time.Hour)
+		return saga.Await[receipt](c, "paid", 10*time.Minute)
 	})
 	r.await(func(d *operator.Details) bool { return d.Awaits != "" })
 	require.Regexp(t, `(?s)waits for +the signal paid\n.*reserve \(passed\)`, r.run("tx", "show", r.xid))
@@ -298,7 +298,7 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 		if paid, err := r.step(c, "charge", "refund"); err != nil {
 			return paid, saga.Halt(err)
 		}
-		return saga.Await[receipt](c, "delivered", time.Hour)
+		return saga.Await[receipt](c, "delivered", 10*time.Minute)
 	})
 	require.Contains(t, r.run(offerArguments(offered(stopped(r), operator.Resolve), "{}")...), "its step is resolved")
 

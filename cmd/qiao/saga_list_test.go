@@ -169,7 +169,7 @@ func TestSagaList(t *testing.T) {
 		assert.Regexp(t, unread+` +order@1 +order-7 +succeeded +[-\d]+ [:\d]+ +unread signals: 1\n`, table)
 		assert.Regexp(t, `undo failed: .*503\\x1b.*; failure: out of stock\n`, table)
 		assert.Contains(t, table, "steps in doubt: charge\n")
-		assert.NotContains(t, table, "retrying")
+		assert.Equal(t, 1, strings.Count(table, "retrying"), "only the failed undo")
 
 		assert.False(t, s.list("--limit", "6").More)
 		assert.True(t, s.list("--limit", "5").More)

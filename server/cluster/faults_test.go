@@ -253,6 +253,47 @@ func TestNewLinkEndsTheOldOne(t *testing.T) {
 
 func encodeV2(m protocol.Message) ([]byte, error) { return native.AppendV2(nil, m) }
 
+// lineWriter sends the lines of a log to its channel, and drops them while the channel is full.
+type lineWriter chan string
+
+func (w lineWriter) Write(p []byte) (int, error) {
+	select {
+	case w <- string(p):
+	default:
+	}
+	return len(p), nil
+}
+
+func TestALinkToANodeThatIsTooOldNamesTheRemedy(t *testing.T) {
+	const address = "old:1"
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		rpc.New(far, rpc.Options{Handler: func(conn *rpc.Conn, r rpc.Request) { // It ends when the mesh hangs up.
+			result := &protocol.RegisterTMResult{Result: protocol.Result{Code: protocol.ResultSuccess}, Identified: true}
+			if err := conn.Reply(r, result, ext.Head{protocol.HeadNode: address}); err != nil {
+				conn.Close(err)
+			}
+		}})
+		return near, nil
+	}
+	lines := make(lineWriter, 100)
+	logger := slog.New(slog.NewTextHandler(lines, nil))
+	mesh := cluster.New(cluster.Config{
+		Address: "here:1", Nodes: func() []storage.Node { return []storage.Node{{Address: address}} }, Dial: dial, Peers: peers.New(logger), Logger: logger,
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { mesh.Run(ctx) })
+	defer running.Wait()
+	defer cancel()
+	select {
+	case line := <-lines:
+		require.Contains(t, line, "too old: upgrade the coordinator at "+address)
+	case <-time.After(waitTimeout):
+		t.Fatal("the node has logged nothing")
+	}
+}
+
 // If a link ends right after it is opened, the backoff must keep growing. This happens when two nodes have the same
 // address.
 func TestLinkThatDoesNotLast(t *testing.T) {

@@ -96,7 +96,7 @@ func newShop(w *world) *shop {
 	return s
 }
 
-func (s *shop) open(application string, without client.Safeguards) *client.Client {
+func (s *shop) open(application string, without client.Safeguard) *client.Client {
 	c, err := client.Open(s.Context(), client.Config{Addresses: []string{s.address}, ApplicationID: application, Without: without})
 	require.NoError(s, err)
 	s.Cleanup(func() { assert.NoError(s, c.Close(context.Background())) })

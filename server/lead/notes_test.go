@@ -16,13 +16,13 @@ import (
 func TestNotesReachTheLeader(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.elect("here:1")
-		older := false
+		unhandled := false
 		var broken error
 		leader := "here:1"
 		follower := New(Config{
 			Address: "follower:1", Election: followerElection{leader: leader}, Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
 			Forward: func(_ string, from coordinator.Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) {
-				if older {
+				if unhandled {
 					head = nil
 				}
 				if broken != nil {
@@ -41,15 +41,15 @@ func TestNotesReachTheLeader(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []storage.Note{{Kind: storage.NotePeople, Key: "k", Value: "one"}}, notes)
 
-		older = true
-		require.ErrorContains(t, swap("one", "two"), "upgrade all nodes")
-		older = false
+		unhandled = true
+		require.ErrorContains(t, swap("one", "two"), "has not handled the request")
+		unhandled = false
 		broken = errUnsent
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnavailable)
 		broken = errBroke
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnknown)
 		broken = nil
-		require.ErrorIs(t, follower.swapError(leader, map[string]string{protocol.HeadNote: "write a note: " + storage.ErrUnknown.Error()}, nil), storage.ErrUnknown)
+		require.ErrorIs(t, follower.swapError(leader, map[string]string{protocol.HeadNote: "disk failed", protocol.HeadStore: protocol.MaybeWritten}, nil), storage.ErrUnknown)
 		w.elect("other:1")
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnavailable)
 	})

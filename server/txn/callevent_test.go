@@ -87,8 +87,8 @@ func TestUnverifiedOrphansAreRefusedOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 refuses the commit after a facade's retry if only Checked is set, because both runs of the handler have
-// marks. So this mismatch must not count as unverified.
+// After a facade's retry, both runs of the handler have marks, and the receipt's comparison alone refuses the commit.
+// So this mismatch must not count as unverified.
 func TestAbandonedWorkWithAMarkNeedsNoRequest(t *testing.T) {
 	require.False(t, findUnverifiedOrphans(withEvents("2~1.0a. abandoned:1.0a. 3~1.0b."), "u", "").Unverified)
 }

@@ -20,10 +20,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// plainCoordinator starts a fake coordinator that replies to a client's registration without a head map, as Seata's
-// server does. Qiao's releases without the capability seata-undo do the same, unless they mistake the client for the Go
-// SDK.
-func plainCoordinator(t *testing.T) (address string) {
+// plainCoordinator starts a fake coordinator that replies to a client's registration with head. Seata's server sends
+// no head map.
+func plainCoordinator(t *testing.T, head ext.Head) (address string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, l.Close()) })
@@ -31,7 +30,7 @@ func plainCoordinator(t *testing.T) (address string) {
 		if _, ok := r.Message.(*protocol.RegisterTM); ok {
 			assert.False(t, ext.ParseHello(r.Head).Capabilities.Has(ext.Extended))
 			accepted := protocol.RegisterTMResult{Result: protocol.Result{Code: protocol.ResultSuccess}, Identified: true, Version: protocol.SeataVersion}
-			assert.NoError(t, conn.Reply(r, &accepted, nil))
+			assert.NoError(t, conn.Reply(r, &accepted, head))
 		}
 	}
 	go func() {
@@ -82,7 +81,11 @@ func (s bareService) expectUnserved(t *testing.T, reason string) {
 func TestWhatTheStarterCannotServe(t *testing.T) {
 	t.Run("another coordinator", func(t *testing.T) {
 		s := buildBareService(t, javapeer.Starter)
-		s.coordinator = plainCoordinator(t)
+		s.coordinator = plainCoordinator(t, nil)
+		s.expectUnserved(t, "is Seata's server or an older Qiao")
+
+		tooOld := (ext.Node | ext.Reports) &^ ext.CanWarnOfWrites
+		s.coordinator = plainCoordinator(t, ext.Welcome{Capabilities: tooOld}.Head())
 		s.expectUnserved(t, "is Seata's server or an older Qiao")
 	})
 	t.Run("merged requests", func(t *testing.T) {

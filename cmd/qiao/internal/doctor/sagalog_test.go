@@ -23,7 +23,7 @@ func TestOrphansAreAProblemAtOnce(t *testing.T) {
 		r.stop()
 		_, err := r.pool.DB.Exec("DELETE FROM qiao_saga_owner WHERE machine_inst_id = ?", r.ids[0])
 		require.NoError(t, err)
-		requireOne(t, `^problem: running sagas that have no owner: 1;`, check(t, s, dsn, "saga log"))
+		requireOne(t, `^problem: running sagas that have no owner: 1$`, check(t, s, dsn, "saga log"))
 
 		time.Sleep(6 * time.Minute)
 		found := check(t, s, dsn, "saga log")
@@ -42,7 +42,7 @@ func TestAnOldOrphanDoesNotMakeADeploymentLookStuck(t *testing.T) {
 		_, err := r.pool.DB.Exec("DELETE FROM qiao_saga_owner WHERE machine_inst_id = ?", r.ids[0])
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
-		requireOne(t, `^problem: running sagas that have no owner: 1;`, check(t, s, dsn, "saga log"))
+		requireOne(t, `^problem: running sagas that have no owner: 1$`, check(t, s, dsn, "saga log"))
 	})
 }
 

@@ -227,7 +227,7 @@ func TestMessagesOfAnOutbox(t *testing.T) {
 		box, err := outbox.Open(ctx, db, "sqlite")
 		require.NoError(t, err)
 
-		require.NoError(t, box.Put(ctx, db, outbox.Message{Topic: "reminders", Due: time.Now().Add(24 * time.Hour)}))
+		require.NoError(t, box.Put(datasource.AllowLocal(ctx), db, outbox.Message{Topic: "reminders", Due: time.Now().Add(24 * time.Hour)}))
 		err = c.TM().Run(ctx, tm.Options{Name: "slow", Timeout: time.Hour}, func(ctx context.Context) error {
 			require.NoError(t, box.Put(ctx, db, outbox.Message{ID: "m1", Topic: "orders"}))
 			requireOne(t, `^ok`, check(t, s, dsn, "outbox"))

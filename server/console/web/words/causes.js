@@ -96,7 +96,7 @@ export const causes = {
     " 与 {second} 都使用表 {table}，它们的行锁从现在起才会互斥；",
   "unless they have the same undo_log, keep their names, and use that table through one of them":
     "除非它们使用同一张 undo_log，否则请保留各自的名称，并只通过其中一个使用这张表",
-  " and {second} are independent coordinators, which do not see each other's row locks": " 与 {second} 是相互独立的协调器，看不到彼此的行锁",
+  " and {second} are {Independent}, which do not see each other's row locks": " 与 {second} 是相互独立的协调器，看不到彼此的行锁",
   "XA branch {id} of {Client} on {resource} was not prepared":
     "{Client} 在 {resource} 上的 XA 分支 {id} 未能完成准备",
   ", but the commit was already decided: redo its work, then retry to commit the other branches":
@@ -147,6 +147,9 @@ export const causes = {
     "它拒绝了位于 {address} 的 {Application}，该应用的事务正在等待：",
   "give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself":
     "请为它配置服务器的 credentials-file 中列出的凭证，或修正该文件；之后它会自动重连",
+  "the program's release of Qiao is too old for this coordinator": "该程序使用的 Qiao 版本对本协调器来说太旧",
+  ": upgrade its module github.com/qiao-tx/qiao (docs/upgrading.md)": "：请升级它的 github.com/qiao-tx/qiao 模块（docs/upgrading.md）",
+  "build it with this server's release of Qiao, and deploy it again": "请用本服务器的 Qiao 版本重新构建并部署它",
   "the history of finished transactions cannot be written: ": "无法写入已结束事务的历史：",
   "remove the cause, or set history.enabled to false; transactions are not affected":
     "请排除原因，或关闭 history.enabled；事务不受影响",
