@@ -287,7 +287,12 @@ func TestDubbo(t *testing.T) {
 	startGateway(t, gateway, coordinator, address, conf, page(t)[2])
 	url := "http://" + address + "/stock"
 
-	status, text := post(t.Context(), t, url, json, `{"item": "hat"}`)
+	var status int
+	var text string
+	require.Eventually(t, func() bool { // The service listens before it has registered with ZooKeeper.
+		status, text = post(t.Context(), t, url, json, `{"item": "hat"}`)
+		return !strings.Contains(text, "No provider available")
+	}, patience, 50*time.Millisecond)
 	require.Equal(t, 200, status, text)
 	s.has("hat", 9)
 
