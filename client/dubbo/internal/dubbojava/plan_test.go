@@ -99,6 +99,8 @@ var (
 	// write adds a row to the database that all services share.
 	write = step{Op: "WRITE"}
 	fail  = step{Op: "FAIL"}
+	// audit is like write, but also works outside of a transaction. Only Go executes it.
+	audit = step{Op: "AUDIT"}
 	// Only Go executes the next two steps. stall blocks a handler until the plan's settle step. stallOnce does the
 	// same, but only if no handler of the plan has stalled yet.
 	stall     = step{Op: "STALL"}
@@ -180,6 +182,8 @@ func (r *Runner) runStep(ctx context.Context, s step) (err error) {
 	switch s.Op {
 	case "WRITE": // Ignore cancellation, to imitate a statement that has already been sent.
 		_, err = r.db.ExecContext(context.WithoutCancel(ctx), "INSERT INTO work (n) VALUES (1)")
+	case "AUDIT":
+		err = r.runStep(datasource.AllowLocal(ctx), write)
 	case "CALL":
 		err = r.call(ctx, s)
 		if err != nil && s.Fallback != "" {

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
@@ -54,8 +55,8 @@ func (w *world) testOddAttachments(t *testing.T) {
 	const (
 		owner   = "owner99"
 		unknown = "was never begun on this coordinator"
-		nothing = "" // No error is expected, because the call runs outside of any transaction.
 	)
+	local := datasource.ErrLocalWrite.Error()
 	for _, odd := range []struct {
 		name        string
 		attachments map[string]any
@@ -67,20 +68,14 @@ func (w *world) testOddAttachments(t *testing.T) {
 			"more than one transaction", unknown}, // Over Triple, Java sends only one of the two keys.
 		{"another coordinator's", map[string]any{"TX_XID": "10.0.0.7:8091:42"}, unknown, unknown},
 		{"a number", map[string]any{"TX_XID": 42}, "TX_XID", "TX_XID"},
-		// Java sends no lists over Triple.
-		{"a list of one", map[string]any{"TX_XID": []string{"10.0.0.7:8091:42"}}, unknown, nothing},
-		{"a list of two", map[string]any{"TX_XID": []string{"10.0.0.7:8091:42", "10.0.0.7:8091:43"}}, "more than one transaction", nothing},
+		// Java sends no lists over Triple, so these calls arrive without a transaction.
+		{"a list of one", map[string]any{"TX_XID": []string{"10.0.0.7:8091:42"}}, unknown, local},
+		{"a list of two", map[string]any{"TX_XID": []string{"10.0.0.7:8091:42", "10.0.0.7:8091:43"}}, "more than one transaction", local},
 	} {
 		for over, refusal := range map[string]string{constant.DubboProtocol: odd.dubbo, constant.TriProtocol: odd.tri} {
 			a := w.java.Do(javapeer.Command{
 				"op": "odd", "bank": address(over, goPorts), "owner": owner, "money": amount, "attachments": odd.attachments,
 			})
-			if refusal == nothing {
-				assert.Equal(t, "null", a.Outcome, "%s over %s: %s", odd.name, over, a.Error)
-				_, err := w.books["go"].Exec("UPDATE account SET money = money - ? WHERE owner = ?", amount, owner)
-				require.NoError(t, err)
-				continue
-			}
 			assert.Contains(t, a.Error, refusal, "%s over %s: %s", odd.name, over, a.Outcome)
 		}
 	}

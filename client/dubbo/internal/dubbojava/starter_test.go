@@ -63,7 +63,7 @@ func TestWithoutTheStarter(t *testing.T) {
 		return
 	}
 	n := startNeighbours(t)
-	checked := n.initiators(t).checked
+	by := n.initiators(t)
 	commits := func(name string, rows int, m *tm.Manager, steps ...step) {
 		got, err := n.play(t, m, steps...)
 		assert.Equal(t, rows, got.rows, "%s: %v", name, err)
@@ -72,10 +72,9 @@ func TestWithoutTheStarter(t *testing.T) {
 	retried := impatient(call(address("dubbo", goPorts), write, stallOnce))
 	commits("a retry", 2, nil, ordered(retried, n.settle))
 	commits("a time-out and a fallback", 2, nil, ordered(optional(impatient(call(n.goHTTP, write, stall))), write))
-	commits("a fallback in Go", 2, checked, optional(call(javaHTTP, write, fail)), write)
-	commits("a retry in the middle", 2, checked, call(javaHTTP, retried), n.settle)
+	commits("a retry in the middle", 2, by.unchecked, call(javaHTTP, retried), n.settle)
 	commits("a write after a call within the JVM", 1, nil, ordered(call("injvm+", write), write, fail))
-	commits("a suspended call is rolled back", 0, checked, call(address("dubbo", javaPorts), suspend(call(address("dubbo", goPorts), write))), fail)
+	commits("a suspended call is rolled back", 0, by.checked, call(address("dubbo", javaPorts), suspend(call(address("dubbo", goPorts), audit))), fail)
 }
 
 // Seata 2.1.0 fails every Dubbo call outside of a transaction, even without the starter. So this test suspends no
@@ -207,27 +206,30 @@ func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 		succeeds := call(java, write)
 		breaks := optional(call(java, write, fail))
 		successes := []step{succeeds, optional(call(java, fail)), succeeds}
-		if strings.HasSuffix(java, "/politely") {
-			s.expectHiddenError(t, 2, successes...)
-		} else {
-			s.expect(t, java+": successes", committed(2), s.by.checked, successes...)
-		}
 		s.expect(t, java+": a rollback", outcome{}, s.by.checked, succeeds, fail)
-		s.expect(t, java+": a fallback, unchecked", reported(2), s.by.unchecked, breaks, write)
+		if strings.HasSuffix(java, "/politely") {
+			s.expectHiddenError(t, s.by.checked, successes...)
+			s.expectHiddenError(t, s.by.checked, breaks, write)
+			s.expectHiddenError(t, s.by.unchecked, breaks, write)
+			continue
+		}
+		s.expect(t, java+": successes", committed(2), s.by.checked, successes...)
 		s.expect(t, java+": a fallback", refused, s.by.checked, breaks, write)
+		s.expect(t, java+": a fallback, unchecked", reported(2), s.by.unchecked, breaks, write)
 	}
 	s.expect(t, "a time-out", refused, s.by.checked, optional(impatient(call(javaHTTP, write, s.stallJava))), write)
 }
 
-// expectHiddenError runs a plan that commits although a controller hides an exception behind status 200. Go reports
-// that hazard in the background, so expectHiddenError waits for the report. Otherwise, the next plan could count it
+// expectHiddenError runs a plan that rolls back because a controller hides an exception behind status 200. Go reports
+// that refusal in the background, so expectHiddenError waits for the report. Otherwise, the next plan could count it
 // among its own hazards.
-func (s *withStarter) expectHiddenError(t *testing.T, rows int, steps ...step) {
-	const kind = "hidden-error"
+func (s *withStarter) expectHiddenError(t *testing.T, m *tm.Manager, steps ...step) {
+	const kind = "refused-commit"
 	before := s.hazards(t)[kind]
-	got, err := s.play(t, s.by.checked, steps...)
-	require.NoError(t, err)
-	assert.Equal(t, rows, got.rows)
+	got, err := s.play(t, m, steps...)
+	require.ErrorIs(t, err, tm.ErrHiddenError)
+	assert.ErrorContains(t, err, "threw MoreHandlers.Declined")
+	assert.Zero(t, got.rows)
 	assert.Contains(t, []string{"", kind}, got.hazards)
 	s.awaitHazard(t, kind, before, "threw MoreHandlers.Declined")
 }
@@ -286,8 +288,8 @@ func (s *withStarter) testTraps(t *testing.T) {
 
 func (s *withStarter) testSuspended(t *testing.T) {
 	for over := range javaPorts {
-		audit := suspend(call(address(over, goPorts), write))
-		s.expect(t, over+": a suspended call", outcome{rows: 1}, s.by.checked, call(address(over, javaPorts), write, audit), fail)
+		suspended := suspend(call(address(over, goPorts), audit))
+		s.expect(t, over+": a suspended call", outcome{rows: 1}, s.by.checked, call(address(over, javaPorts), write, suspended), fail)
 	}
 }
 

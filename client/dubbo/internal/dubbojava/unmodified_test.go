@@ -87,6 +87,14 @@ func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, want
 	n.expect(t, name+", unchecked", want, by.unchecked, steps...)
 }
 
+// expectMismatch runs a plan that leaves a write of which its initiator does not know. A checked transaction rolls back.
+// An unchecked transaction commits all rows, and the mismatch is reported.
+func (n *neighbours) expectMismatch(t *testing.T, by initiators, name string, rows int, steps ...step) {
+	t.Helper()
+	n.expect(t, name, refused, by.checked, steps...)
+	n.expect(t, name+", unchecked", reported(rows), by.unchecked, steps...)
+}
+
 func (n *neighbours) testFacade(t *testing.T) {
 	by := n.initiators(t)
 	for in := range javaPorts {
@@ -132,16 +140,16 @@ func (n *neighbours) testFailedCalls(t *testing.T) {
 		succeeds := call(java, write)
 		refuses := optional(call(java, fail))
 		breaks := optional(call(java, write, fail))
-		n.expectOfEach(t, by, java+": a fallback", refused, breaks, write)
-		n.expectOfEach(t, by, java+": a second attempt", refused, breaks, succeeds)
-		n.expectOfEach(t, by, java+": after a success", refused, succeeds, breaks)
+		n.expectMismatch(t, by, java+": a fallback", 2, breaks, write)
+		n.expectMismatch(t, by, java+": a second attempt", 2, breaks, succeeds)
+		n.expectMismatch(t, by, java+": after a success", 2, succeeds, breaks)
 		n.expectOfEach(t, by, java+": nothing is written", committed(1), refuses, write)
 		n.expectOfEach(t, by, java+": successes around it", committed(2), succeeds, refuses, succeeds)
 		n.expectOfEach(t, by, java+": a rollback", outcome{}, call(java, write, fail))
 	}
-	n.expectOfEach(t, by, "a time-out", refused, optional(impatient(call(javaHTTP, write, n.stallJava))), write)
-	n.expectOfEach(t, by, "Go behind Java", refused, optional(call(javaHTTP, call(address("tri", goPorts), write), fail)))
-	n.expectOfEach(t, by, "a handler's fallback", refused, call(n.goHTTP, optional(call(javaHTTP, write, fail))))
-	n.expectOfEach(t, by, "a handler's failure", refused, optional(call(n.goHTTP, call(javaHTTP, write, fail))))
+	n.expectMismatch(t, by, "a time-out", 2, optional(impatient(call(javaHTTP, write, n.stallJava))), write)
+	n.expectMismatch(t, by, "Go behind Java", 1, optional(call(javaHTTP, call(address("tri", goPorts), write), fail)))
+	n.expectMismatch(t, by, "a handler's fallback", 1, call(n.goHTTP, optional(call(javaHTTP, write, fail))))
+	n.expectMismatch(t, by, "a handler's failure", 1, optional(call(n.goHTTP, call(javaHTTP, write, fail))))
 	n.expectOfEach(t, by, "a handler's success", committed(1), call(n.goHTTP, call(javaHTTP, write), optional(call(javaHTTP, fail))))
 }
