@@ -13,5 +13,5 @@
 //
 // The attachments are the same as in Seata's Java filter (dubbo-filter-seata of the Dubbo project), so either end may
 // be a Java service. This package is a separate Go module, because dubbo-go has many dependencies. docs/dubbo.md is the
-// guide, and docs/dubbo-reference.md has the details.
+// guide.
 package dubbo

@@ -376,7 +376,7 @@ func TestACallInATransactionIsSentOnce(t *testing.T) {
 		echo := p.dial(t, address)
 		outside := sent(t.Context(), echo)
 		if p.name == constant.DubboProtocol {
-			require.EqualValues(t, 3, outside, "dubbo-go has stopped repeating: say so in docs/dubbo-reference.md")
+			require.EqualValues(t, 3, outside, "dubbo-go has stopped repeating: say so in docs/dubbo.md")
 		}
 		in := xid.NewContext(t.Context(), theXID)
 		assert.EqualValues(t, 1, sent(in, echo))
