@@ -34,10 +34,10 @@ func example(ctx context.Context, f tm.CallbackWithCtx, dsn, x string, id int, s
 }
 `
 
-// docs/from-seata-go.md must agree with the rules. The page shows each old call beside its replacement, and names the
+// docs/moving.md must agree with the rules. The page shows each old call beside its replacement, and names the
 // calls that remain manual tasks.
 func TestThePageAgrees(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/from-seata-go.md")
+	page, err := os.ReadFile("../../../../docs/moving.md")
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| `([^`]+)` \\|$").FindAllStringSubmatch(string(page), -1)
 	require.Greater(t, len(rows), 12)

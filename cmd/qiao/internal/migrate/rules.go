@@ -17,7 +17,7 @@ import (
 type rule func(r *rewriter, n ast.Expr, stack []ast.Node)
 
 // rules maps the exported names of seata-go to their rules. A key is the package's path below pkg/, a dot, and the
-// name. docs/from-seata-go.md shows calls before and after the migration, and a test checks those examples against
+// name. docs/moving.md shows calls before and after the migration, and a test checks those examples against
 // these rules.
 var rules = map[string]rule{
 	"client.InitPath": replaceNameRule("$holder.Open"),
@@ -97,9 +97,9 @@ var advice = []struct{ prefix, do string }{
 	{"saga", "Seata's state machines run in package saga: see docs/saga.md"},
 	{"integration/dubbo", "remove it; " + callDubboSetup},
 	{"rm/tcc/fence", "see package rm/tcc/fence and docs/tcc.md"},
-	{"client", "client.Config has the settings: see docs/from-seata-go.md"},
+	{"client", "client.Config has the settings: see docs/moving.md"},
 	{"util", "a helper of seata-go: use another library, or a copy of your own"},
-	{"", "Qiao has no counterpart under a fixed name: see docs/from-seata-go.md"},
+	{"", "Qiao has no counterpart under a fixed name: see docs/moving.md"},
 }
 
 func adviceOn(pkg string) string {
