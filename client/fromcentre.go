@@ -22,7 +22,7 @@ import (
 // cluster that serves the transaction service group. Fields that are set in cfg take precedence. Use the returned
 // Config for only one Client.
 //
-// The Client watches the centre for changes while it is open. docs/centres.md lists the keys, and says which changes
+// The Client watches the centre for changes while it is open. docs/configuration.md lists the keys, and says which changes
 // take effect immediately.
 //
 // If cfg.Resolver is a registry (naming.Clustered), the centre maps the group to a cluster, and the registry provides

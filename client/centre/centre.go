@@ -10,7 +10,7 @@
 //
 // A [Follower] applies each change. While the centre is unreachable, empty or invalid, the Follower keeps the last
 // valid settings, and it also saves them in a file. [Keys] lists Seata's keys, with the setting that each one controls.
-// See docs/centres.md.
+// See docs/discovery.md.
 package centre
 
 import (

@@ -23,7 +23,7 @@ type Centre struct {
 
 func (c *Centre) settings() []Setting {
 	return append([]Setting{
-		{"config.centre", "Seata configuration centre to take settings from (docs/centres.md): zookeeper://host:port,host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path; empty for none", asText(&c.Address), nil},
+		{"config.centre", "Seata configuration centre to take settings from (docs/discovery.md): zookeeper://host:port,host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path; empty for none", asText(&c.Address), nil},
 		{"config.username", "user of the configuration centre", asText(&c.Username), nil},
 		{"config.password-file", "file with the password of config.username, or with a Consul ACL token or the secret of an Apollo access key, which need no user", asText(&c.PasswordFile), nil},
 	}, c.Secure.settings("config", "the configuration centre")...)

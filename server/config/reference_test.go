@@ -86,7 +86,7 @@ func TestDocumentationListsWhatACentreMayHave(t *testing.T) {
 			fmt.Fprintf(&own, "| `qiao.%s` | %s |\n", s.Key, when)
 		}
 	}
-	checkDocSection(t, "centres.md", "used keys", used.String())
-	checkDocSection(t, "centres.md", "unused keys", unused.String())
-	checkDocSection(t, "centres.md", "own keys", own.String())
+	checkDocSection(t, "configuration.md", "used keys", used.String())
+	checkDocSection(t, "configuration.md", "unused keys", unused.String())
+	checkDocSection(t, "configuration.md", "own keys", own.String())
 }

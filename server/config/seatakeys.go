@@ -101,7 +101,7 @@ func (l *Loaded) adviceInsteadOf(e fileEntry) string {
 	case key == "console.user.password":
 		return "the console has its own accounts (docs/security.md)"
 	case key == "config.type" && !strings.EqualFold(e.value, "file") && l.Centre.Address == "":
-		return "to take settings from that configuration centre, set config.centre (docs/centres.md)"
+		return "to take settings from that configuration centre, set config.centre (docs/discovery.md)"
 	case key == "registry.preferrednetworks" && l.Advertise == "":
 		return "to choose the address at which clients reach this server, set advertise"
 	case key == "metrics.enabled" && strings.EqualFold(e.value, "true"):

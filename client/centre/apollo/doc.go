@@ -9,7 +9,7 @@
 //	})
 //
 // Each setting is an item in one Apollo namespace, as in Seata's Java client
-// (org.apache.seata.config.apollo.ApolloConfiguration). See docs/centres.md.
+// (org.apache.seata.config.apollo.ApolloConfiguration). See docs/discovery.md.
 //
 // # Design notes
 //
