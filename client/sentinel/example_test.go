@@ -64,7 +64,7 @@ func ExampleGuard_Follow() {
 	go follower.Run(ctx)
 }
 
-// The code fragments in the section "Flow control" of docs/tracing.md must match the examples in this file.
+// The code fragments in the section "Flow control" of docs/monitoring.md must match the examples in this file.
 func TestThePageShowsTheExamples(t *testing.T) {
 	withoutIndent := func(text string) string {
 		lines := strings.Split(text, "\n")
@@ -73,7 +73,7 @@ func TestThePageShowsTheExamples(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
-	page, err := os.ReadFile("../../docs/tracing.md")
+	page, err := os.ReadFile("../../docs/monitoring.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), "\n## Flow control\n")
 	require.True(t, found)
