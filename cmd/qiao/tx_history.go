@@ -26,7 +26,7 @@ func newHistoryCommand() *cobra.Command {
 		Use:   "history",
 		Short: "Search the finished transactions",
 		Long: `history lists finished transactions, newest first, and says how far back the history
-reaches. A transaction must match all the filters that you give. See docs/history.md.`,
+reaches. A transaction must match all the filters that you give. See docs/operating.md.`,
 		Example: `  qiao tx history --key order-4711
   qiao tx history --failed --service stock-service --since 2h
   qiao tx history --warning damage --since 7d

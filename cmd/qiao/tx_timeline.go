@@ -15,7 +15,7 @@ import (
 func printTimeline(out io.Writer, d *operator.Details) {
 	t := d.Timeline
 	if t == nil {
-		fmt.Fprint(out, "timeline\tnone was kept: see docs/history.md\n")
+		fmt.Fprint(out, "timeline\tnone was kept: see docs/operating.md\n")
 		return
 	}
 	printWarnings(out, t)
@@ -33,7 +33,7 @@ func printTimeline(out io.Writer, d *operator.Details) {
 		}
 	}
 	note(t.Saga && strings.HasSuffix(d.Status, "Rollbacked") && !d.Uncertain, "When the saga ended, its engine had nothing left to compensate.")
-	note(t.Saga, "A saga shows only what its engine has reported; docs/history.md says what that leaves out.")
+	note(t.Saga, "A saga shows only what its engine has reported; docs/operating.md says what that leaves out.")
 	note(t.Omitted > 0, fmt.Sprintf("Events left out of the middle: %d.", t.Omitted))
 	note(t.MoreAttempts, "There may have been more failed attempts than are counted here.")
 	note(t.MoreHazards, "There were more warnings than are shown here.")

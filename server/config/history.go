@@ -23,7 +23,7 @@ func defaultHistory() History {
 
 func (h *History) settings() []Setting {
 	return []Setting{
-		{"history.enabled", "keep finished transactions for qiao tx history and the console (docs/history.md)", asBool(&h.Enabled), nil},
+		{"history.enabled", "keep finished transactions for qiao tx history and the console (docs/operating.md)", asBool(&h.Enabled), nil},
 		{"history.keep", "how long the history keeps committed transactions", asDuration(&h.Keep), nil},
 		{"history.keep-failed", "how long the history keeps transactions that did not commit; history.keep applies if that is longer", asDuration(&h.KeepFailed), nil},
 		{"history.max-mib", "size of the history, in MiB, at which its oldest part is deleted; 0 means 256, or 32 in Redis", asInt(&h.MaxMiB), nil},

@@ -137,7 +137,7 @@ CREATE TABLE IF NOT EXISTS qiao_note (
   PRIMARY KEY (kind, note_key)
 ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4;
 
--- Finished transactions, in compressed blocks (docs/history.md). Optional: without it the server warns and runs.
+-- Finished transactions, in compressed blocks (docs/operating.md). Optional: without it the server warns and runs.
 CREATE TABLE IF NOT EXISTS qiao_history (
   id       BIGINT     NOT NULL,
   first_at BIGINT     NOT NULL COMMENT 'milliseconds since 1970',

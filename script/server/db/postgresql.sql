@@ -132,7 +132,7 @@ CREATE TABLE IF NOT EXISTS qiao_note (
   PRIMARY KEY (kind, note_key)
 );
 
--- Finished transactions, in compressed blocks (docs/history.md). Optional: without it the server warns and runs.
+-- Finished transactions, in compressed blocks (docs/operating.md). Optional: without it the server warns and runs.
 CREATE TABLE IF NOT EXISTS qiao_history (
   id       BIGINT   NOT NULL PRIMARY KEY,
   first_at BIGINT   NOT NULL, -- milliseconds since 1970

@@ -279,7 +279,7 @@ export const en = {
   "timeline.moreHazards": "There were more warnings than are shown here.",
   "timeline.hazard": "Warning: {kind}, {time}",
   "timeline.sagaUndone": "When the saga ended, its engine had nothing left to compensate.",
-  "timeline.saga": "A saga shows what its engine reports, which by default leaves out that a step succeeded. Reports are lost during and shortly after an outage of the coordinator. If steps or compensations are missing, see docs/history.md for the engine's settings.",
+  "timeline.saga": "A saga shows what its engine reports, which by default leaves out that a step succeeded. Reports are lost during and shortly after an outage of the coordinator. If steps or compensations are missing, see docs/operating.md for the engine's settings.",
   "happened.commit decided": "Commit decided",
   "happened.rollback decided": "Rollback decided",
   "happened.operator acted": "Operator acted",

@@ -280,7 +280,7 @@ export const zh = {
   "timeline.moreHazards": "还有更多警告没有显示。",
   "timeline.hazard": "警告：{kind}，{time}",
   "timeline.sagaUndone": "Saga 结束时，其引擎已没有需要补偿的步骤。",
-  "timeline.saga": "Saga 显示的是其引擎上报的内容，默认不上报步骤的成功。协调器不可用期间及其后不久的上报会丢失。如果缺少步骤或补偿，引擎的相关配置见 docs/zh/history.md。",
+  "timeline.saga": "Saga 显示的是其引擎上报的内容，默认不上报步骤的成功。协调器不可用期间及其后不久的上报会丢失。如果缺少步骤或补偿，引擎的相关配置见 docs/zh/operating.md。",
   "happened.commit decided": "决议提交",
   "happened.rollback decided": "决议回滚",
   "happened.operator acted": "人工操作",
