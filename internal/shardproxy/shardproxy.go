@@ -21,7 +21,7 @@ import (
 )
 
 // Remedy is the advice that ends every error message and warning about a sharding proxy.
-const Remedy = "open each shard's own database, or behind Arana use TCC with fence.NewSharded; see docs/sharding.md"
+const Remedy = "open each shard's own database, or behind Arana use TCC with fence.NewSharded; see docs/databases.md"
 
 // The names that Detect returns.
 const (

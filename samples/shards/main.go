@@ -1,7 +1,13 @@
 // Command shards is a sample bank whose accounts are spread over two databases. The program first picks the shard, and
 // then uses that shard's own AT data source. So each row commits together with its undo record.
 //
-// Start reading at bank.go. See also docs/sharding.md.
+// To read both shards through the proxy Arana 0.2.0, create the MySQL databases bank0 and bank1, and the user bank with
+// the password secret. After these commands, the proxy serves bank:secret@tcp(127.0.0.1:13306)/bank:
+//
+//	go run ./samples/shards 'bank:secret@tcp(127.0.0.1:3306)/bank0' 'bank:secret@tcp(127.0.0.1:3306)/bank1'
+//	arana start -c samples/shards/arana.yaml
+//
+// Start reading at bank.go. See also docs/databases.md.
 package main
 
 import (

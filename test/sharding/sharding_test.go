@@ -112,7 +112,7 @@ func balance(ctx context.Context, t *testing.T, db *sql.DB, account int) (n int)
 // expectRefusals checks that AT refuses a proxy, and that XA refuses it too unless XA may work through it.
 func expectRefusals(t *testing.T, s server, proxy string) {
 	ctx := t.Context()
-	refusal := proxy + ".*docs/sharding.md"
+	refusal := proxy + ".*docs/databases.md"
 	coordinator, err := servertest.NewServer()
 	require.NoError(t, err)
 	defer coordinator.Close()
@@ -174,7 +174,7 @@ func expectWarnings(t *testing.T, s server, proxy string) {
 		}
 	}
 	for _, table := range tables {
-		require.Len(t, regexp.MustCompile(proxy+".*"+table+".*docs/sharding.md").FindAllString(logged.String(), -1), 1, table)
+		require.Len(t, regexp.MustCompile(proxy+".*"+table+".*docs/databases.md").FindAllString(logged.String(), -1), 1, table)
 	}
 }
 

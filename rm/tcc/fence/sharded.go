@@ -29,7 +29,7 @@ var errNoShardKey = errors.New("the fence is sharded, and the call has no shard 
 // that the actions change. NewSharded fails unless Arana confirms that. The DSN of db must have interpolateParams=true.
 //
 // Each call needs a shard key: see [Action].ShardKey and [Fence.Shard]. Its function must change only rows with that
-// key, which the fence cannot check. docs/sharding.md has an example.
+// key, which the fence cannot check. docs/databases.md has an example.
 func NewSharded(ctx context.Context, db *sql.DB, table string, businessTables ...string) (*Fence, error) {
 	f, err := New(db, table)
 	if err != nil {
@@ -37,7 +37,7 @@ func NewSharded(ctx context.Context, db *sql.DB, table string, businessTables ..
 	}
 	f.sharded = true
 	if err := f.checkPlacement(withoutGlobalTx(ctx), businessTables); err != nil {
-		return nil, fmt.Errorf("sharded fence: %w (see docs/sharding.md)", err)
+		return nil, fmt.Errorf("sharded fence: %w (see docs/databases.md)", err)
 	}
 	if err := f.checkInterpolation(withoutGlobalTx(ctx)); err != nil {
 		return nil, fmt.Errorf("sharded fence: %w", err)
