@@ -12,8 +12,8 @@ export const docs = fileURLToPath(new URL("../../docs/", import.meta.url));
 /** The directories of the languages. */
 export const languages = ["", "zh/"];
 
-/** Files that are not part of the manual: a pointer to protocol/FRAME.md, and the translation of samples/README.md. */
-export const excluded = ["frame.md", "zh/frame.md", "zh/samples.md"];
+/** Files that are not part of the manual: the translation of samples/README.md. */
+export const excluded = ["zh/samples.md"];
 
 export const pages = languages
   .flatMap((language) => readdirSync(docs + language).map((name) => language + name))
