@@ -171,7 +171,7 @@ type sale struct {
 
 func (l *till) begin(ctx context.Context, p purchase) (s sale, err error) {
 	if p.restocks {
-		ctx = datasource.WithGlobalLocks(ctx)
+		ctx = datasource.WithGlobalLocks(datasource.AllowLocal(ctx))
 	} else if l.client != nil {
 		s.manager = l.client.TM()
 		s.global, err = s.manager.Begin(ctx, tm.Options{Name: "purchase", Timeout: 5 * forEver})

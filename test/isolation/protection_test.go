@@ -123,7 +123,9 @@ func TestTheFallbackLocksWhatItCanAndRunsTheRest(t *testing.T) {
 			for way, query := range b.writableWays(t, text, args...) {
 				ctx, end := b.begin(t)
 				assert.Equal(t, want, query(ctx), "%s: %s", way, text)
-				if q.locks != refused {
+				if strings.HasSuffix(text, "code = 9") { // A unique value that no row has is locked by its digest.
+					assert.Regexp(t, `^a~\w+$`, b.locked(ctx), "%s: %s", way, text)
+				} else if q.locks != refused {
 					assert.Equal(t, q.locks, b.locked(ctx), "%s: %s", way, text)
 				}
 				end()
@@ -280,7 +282,7 @@ func TestTheFallbackKeepsTransactionsReadOnly(t *testing.T) {
 		require.NoError(t, err)
 		defer current.Rollback()
 		require.Equal(t, "200", resultOf(current.QueryContext(ctx, "SELECT n FROM account WHERE code = 2")))
-		require.Equal(t, "a2", b.locked(ctx))
+		require.Equal(t, "a1 a2", b.locked(ctx))
 	})
 }
 
