@@ -234,9 +234,9 @@ func rolledBack(transactions []Transaction, number int64) bool {
 	})
 }
 
-// This is the exception that the documentation describes. If an open transaction has deleted a row, a locked read does
-// not find the row, and so cannot wait for it.
-func TestALockedReadDoesNotFindADeletedRow(t *testing.T) {
+// If an open transaction has deleted a row, a locked read waits for that row only if it gives the row's key. A search by
+// another condition misses the row, as the documentation says.
+func TestALockedReadWaitsForADeletedRowOnlyByKey(t *testing.T) {
 	t.Parallel()
 	databases := []database{sqlite(t, "SQLite"), {"MariaDB", "mysql", testenv.MariaDB(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)}}
 	s := newStage(t, servertest.Start(t), databases, datasource.Config{})
@@ -247,10 +247,12 @@ func TestALockedReadDoesNotFindADeletedRow(t *testing.T) {
 		}
 		require.ErrorIs(t, run("delete", func(ctx context.Context) error {
 			require.NoError(t, w.change(ctx, "DELETE FROM list WHERE id = ?", 2))
-			require.ErrorIs(t, run("read", func(ctx context.Context) error {
-				_, _, err := w.read(ctx, 2, " FOR UPDATE")
-				return err
-			}), sql.ErrNoRows, d.Name)
+			for suffix, want := range map[string]error{" FOR UPDATE": tm.ErrLockConflict, " + 0 FOR UPDATE": sql.ErrNoRows} {
+				require.ErrorIs(t, run("read", func(ctx context.Context) error {
+					_, _, err := w.read(ctx, 2, suffix)
+					return err
+				}), want, "%s:%s", d.Name, suffix)
+			}
 			return errOnPurpose
 		}), errOnPurpose)
 	}
