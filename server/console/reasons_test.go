@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -57,8 +58,10 @@ func TestTranslatedReasonsAreInTheSource(t *testing.T) {
 			return err
 		}))
 	}
+	// One reason has a wrapped error in the middle of its sentence.
+	texts := strings.ReplaceAll(source.String(), "are %w, which", "are "+safeguard.ErrIndependentCoordinators.Error()+", which")
 	for _, part := range translatedParts(t) {
-		found := strings.Contains(source.String(), part)
+		found := strings.Contains(texts, part)
 		assert.True(t, found, "no Go file has %q: update its phrase in web/words", part)
 	}
 }

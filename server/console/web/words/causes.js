@@ -96,7 +96,7 @@ export const causes = {
     " 与 {second} 都使用表 {table}，它们的行锁从现在起才会互斥；",
   "unless they have the same undo_log, keep their names, and use that table through one of them":
     "除非它们使用同一张 undo_log，否则请保留各自的名称，并只通过其中一个使用这张表",
-  " and {second} are {Independent}, which do not see each other's row locks": " 与 {second} 是相互独立的协调器，看不到彼此的行锁",
+  " and {second} are independent coordinators, which do not see each other's row locks": " 与 {second} 是相互独立的协调器，看不到彼此的行锁",
   "XA branch {id} of {Client} on {resource} was not prepared":
     "{Client} 在 {resource} 上的 XA 分支 {id} 未能完成准备",
   ", but the commit was already decided: redo its work, then retry to commit the other branches":
