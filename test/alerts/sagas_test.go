@@ -164,7 +164,7 @@ func TestRollbackThroughAnyReplicaFiresNothing(t *testing.T) {
 func TestLongTimeOutFiresNothing(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
-		s.Timeout = month
+		s.Timeout, s.paymentWait = month, month/2
 		ids := w.startSagas(w.startReplica("a", s), s)
 		w.pass(10 * time.Minute)
 		w.requireStatus(ids, "Begin")

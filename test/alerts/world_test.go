@@ -177,10 +177,12 @@ const month = 30 * 24 * time.Hour
 type shipping struct {
 	*saga.Flow[int, bool]
 	reserve, release dependency
+	// paymentWait limits the wait for the signal. It must be shorter than the saga's timeout.
+	paymentWait time.Duration
 }
 
 func newShipping() *shipping {
-	s := &shipping{}
+	s := &shipping{paymentWait: 3 * month}
 	s.Flow = saga.Code("shipping", "1", func(c *saga.Context, _ int) (bool, error) {
 		_, err := saga.Step(c, "reserve",
 			func(context.Context) (int, error) { return 1, s.reserve.call() },
@@ -188,7 +190,7 @@ func newShipping() *shipping {
 		if err != nil {
 			return false, saga.Halt(err) // the coordinator retries the step
 		}
-		paid, err := saga.Await[bool](c, "paid", 3*month)
+		paid, err := saga.Await[bool](c, "paid", s.paymentWait)
 		if err != nil {
 			return paid, err
 		}

@@ -25,7 +25,6 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -49,7 +48,7 @@ type mixed struct {
 	// goDB takes part in global transactions, and plain does not.
 	goDB, plain *sql.DB
 	// resource is the AT resource behind goDB.
-	resource *at.Resource
+	resource rm.Resource
 	// zoneUnknown leaves JavaZone at its default.
 	zoneUnknown bool
 }
@@ -104,9 +103,22 @@ func (m *mixed) open(t *testing.T, cfg datasource.Config) {
 		cfg.JavaZone, err = time.LoadLocation(javaZone)
 		require.NoError(t, err)
 	}
-	connector, err := datasource.Wrap(t.Context(), m.goApp.RM(), inner, cfg)
+	connector, err := datasource.Wrap(t.Context(), resourceRecorder{m.goApp.RM(), &m.resource}, inner, cfg)
 	require.NoError(t, err)
-	m.goDB, m.resource = sql.OpenDB(connector), connector.(*at.Connector).Resource()
+	m.goDB = sql.OpenDB(connector)
+}
+
+// resourceRecorder stores the resource that a data source registers, so that a test can run its phase two directly.
+type resourceRecorder struct {
+	rm.Coordinator
+	resource *rm.Resource
+}
+
+func (r resourceRecorder) Unwrap() rm.Coordinator { return r.Coordinator }
+
+func (r resourceRecorder) RegisterResource(ctx context.Context, resource rm.Resource) error {
+	*r.resource = resource
+	return r.Coordinator.RegisterResource(ctx, resource)
 }
 
 func (m *mixed) stopGo(t *testing.T) {

@@ -18,7 +18,6 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/datasource/xa"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -33,7 +32,7 @@ type xaServices struct {
 	java        *javapeer.Peer
 	source      string
 	goDB, plain *sql.DB
-	resource    *xa.Resource
+	resource    rm.Resource
 }
 
 func (s javaService) startXAServices(t *testing.T, dialect schema.Dialect, dsn string) *xaServices {
@@ -57,11 +56,10 @@ func (s javaService) startXAServices(t *testing.T, dialect schema.Dialect, dsn s
 		inner, err = stdlib.GetDefaultDriver().(*stdlib.Driver).OpenConnector(dsn)
 	}
 	require.NoError(t, err)
-	connector, err := datasource.Wrap(t.Context(), app.RM(), inner, datasource.Config{
+	connector, err := datasource.Wrap(t.Context(), resourceRecorder{app.RM(), &p.resource}, inner, datasource.Config{
 		Driver: driverName, DSN: dsn, Mode: datasource.XA, HoldPrepared: -1, // so that Java can finish what Go prepared
 	})
 	require.NoError(t, err)
-	p.resource = connector.(*xa.Connector).Resource()
 	p.goDB = sql.OpenDB(connector)
 	t.Cleanup(func() { assert.NoError(t, p.goDB.Close()) })
 	return p
