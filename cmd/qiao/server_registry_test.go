@@ -70,14 +70,29 @@ func TestServerLeavesTheListBeforeItStops(t *testing.T) {
 	require.Contains(t, p.stderr.String(), "no longer listed in the registry")
 }
 
+func TestIndependentServersInOneRegistryAreRefused(t *testing.T) {
+	t.Parallel()
+	e := testenv.Etcd(t)
+	r := etcdRegistry(t, e)
+	first := startListedServer(t, e)
+	second := startListedServer(t, e)
+	awaitListing(t, r, first.address, second.address)
+	_, err := client.Open(t.Context(), client.Config{Resolver: r, ApplicationID: "order", Logger: slog.New(slog.DiscardHandler)})
+	require.ErrorContains(t, err, "are independent coordinators")
+	require.Eventually(t, func() bool {
+		return strings.Contains(first.stderr.String()+second.stderr.String(), "each finishes only the transactions that it began")
+	}, serverPatience, 5*time.Millisecond)
+}
+
 // No transaction fails while one server joins and another leaves. If a server is killed, only the transactions sent to
 // it fail, until its lease expires.
 func TestClientsFollowServersInEtcd(t *testing.T) {
 	t.Parallel()
 	e := testenv.Etcd(t)
 	r := etcdRegistry(t, e)
-	leaving := startListedServer(t, e, "--registry-leave-wait", "5s")
-	staying := startListedServer(t, e)
+	store, _ := onRedis(t)
+	leaving := startListedServer(t, e, slices.Concat(store, []string{"--registry-leave-wait", "5s"})...)
+	staying := startListedServer(t, e, store...)
 	awaitListing(t, r, leaving.address, staying.address)
 	c, err := client.Open(t.Context(), client.Config{
 		Resolver: r, ResolveEvery: time.Second, ApplicationID: "order", Logger: slog.New(slog.DiscardHandler),
@@ -104,11 +119,10 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 	}
 	require.Equal(t, 0, leaving.exitCode())
-	coming := startListedServer(t, e)
+	coming := startListedServer(t, e, store...)
 	awaitHome(coming.address)
 
 	staying.kill()
-	assert.Contains(t, staying.stderr.String()+leaving.stderr.String(), "each finishes only the transactions that it began")
 	for range 20 {
 		assert.Equal(t, coming.address, home())
 	}
@@ -122,7 +136,7 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 	e.Forget()
 	e.Start()
 	awaitListing(t, r, coming.address)
-	last := startListedServer(t, e)
+	last := startListedServer(t, e, store...)
 	awaitHome(last.address)
 }
 
