@@ -107,10 +107,10 @@ func startBanks(t *testing.T) *banks {
 	return b
 }
 
-// add is the Go bank's HTTP handler. It adds money in the caller's transaction, and replies with the XID, as the Spring
-// bank does.
+// add is the Go bank's HTTP handler. It adds money in the caller's transaction, or locally if the caller has none. It
+// replies with the XID, as the Spring bank does.
 func (b *banks) add(w http.ResponseWriter, r *http.Request) {
-	result, err := b.db.ExecContext(r.Context(), "UPDATE account SET money = money + ? WHERE owner = ?",
+	result, err := b.db.ExecContext(datasource.AllowLocal(r.Context()), "UPDATE account SET money = money + ? WHERE owner = ?",
 		r.FormValue("money"), r.FormValue("owner"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
