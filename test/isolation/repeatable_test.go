@@ -195,7 +195,7 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 		_ = query(r.Context())
 	}), qiaohttp.Config{})
 	callCurrent := serve(current)
-	callOlder := serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	callUnaware := serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set(carry.KeyCall, strings.Replace(r.Header.Get(carry.KeyCall), ";repeatable=1", "", 1))
 		current.ServeHTTP(w, r)
 	}))
@@ -216,11 +216,11 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 	}), tm.ErrLockConflict)
 
 	for name, fn := range map[string]func(context.Context) error{
-		"no middleware":              callPlain,
-		"a receipt without the note": callStarter,
-		"a query by an older SDK":    func(ctx context.Context) error { return callOlder(datasource.AllowDirty(ctx)) },
-		"without CommittedReads":     func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.unprotected(t)) },
-		"an answer of 404":           serve(http.NotFoundHandler()),
+		"no middleware":                     callPlain,
+		"a receipt without the note":        callStarter,
+		"a service that ignores the option": func(ctx context.Context) error { return callUnaware(datasource.AllowDirty(ctx)) },
+		"without CommittedReads":            func(ctx context.Context) error { return inAutocommit(loadAccount)(ctx, b.unprotected(t)) },
+		"an answer of 404":                  serve(http.NotFoundHandler()),
 		"a load without the context": func(ctx context.Context) error {
 			require.NoError(t, query(t.Context()))
 			return inAutocommit("UPDATE account SET n = n - 1 WHERE id = 3")(ctx, b.db)

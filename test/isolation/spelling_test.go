@@ -227,14 +227,13 @@ func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 	})
 }
 
-// Release 0.5.0 locks a missing row under the key's spelling in the query. During a rolling upgrade, its locks must
-// conflict with the locks of this release.
-func TestAMissingRowIsLockedInBothSpellings(t *testing.T) {
+// A transaction that inserts the row locks its key as the table stores it, so the query must lock that spelling.
+func TestAMissingRowIsLockedInItsStoredSpelling(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.plain, "CREATE TABLE u (k UUID PRIMARY KEY)")
 	const key = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT * FROM u WHERE k = '"+key+"'")
-	require.Equal(t, "u"+key+" u"+strings.ToLower(key), b.locked(ctx))
+	require.Equal(t, "u"+strings.ToLower(key), b.locked(ctx))
 }

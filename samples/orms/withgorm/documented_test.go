@@ -69,6 +69,7 @@ func TestDocumentedCalls(t *testing.T) {
 			return g, err
 		},
 		Prepare: func(ctx context.Context, db *gorm.DB) error {
+			db = db.WithContext(ctx)
 			return errors.Join(prepare(ctx, db), db.AutoMigrate(&shop{}),
 				db.Create(&[]shop{{Name: "north", Place: point{1, 2}}, {Name: "south", Place: point{3, 4}}}).Error)
 		},

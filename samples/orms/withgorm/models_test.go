@@ -81,6 +81,7 @@ func TestModels(t *testing.T) {
 			return g, err
 		},
 		Prepare: func(ctx context.Context, db *gorm.DB) error {
+			db = db.WithContext(ctx)
 			if err := db.AutoMigrate(&document{}, &comment{}, &part{}, &folder{}); err != nil {
 				return err
 			}
