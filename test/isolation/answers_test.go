@@ -287,7 +287,8 @@ func TestAWaitThatRunsOutFailsTheStatement(t *testing.T) {
 		go func() { ended <- autocommit(takeTea)(ctx, r.db) }()
 		waiter.expectsConflicts = true
 		require.Equal(r, lockConflict, waiter.count(takeTea))
-		require.ErrorContains(r, <-ended, "held by "+holder.XID())
+		err := <-ended // The deadline can end a wait for the holder, or a new attempt at the statement.
+		require.True(r, errors.Is(err, rm.ErrLockConflict) || errors.Is(err, context.DeadlineExceeded), "%v", err)
 
 		require.NoError(r, holder.Rollback(r.Context()))
 		require.EqualValues(r, 1, waiter.count(takeTea))
