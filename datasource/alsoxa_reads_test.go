@@ -27,8 +27,10 @@ type hybridBank struct {
 	*testing.T
 	tm        *tm.Manager
 	db, other *sql.DB
-	// gate, if set, delays the phase two of XA branches.
-	gate atomic.Pointer[commitGate]
+	driver    string
+	// gate, if set, delays the commit of the latest XA branch.
+	gate         atomic.Pointer[commitGate]
+	lastXABranch atomic.Int64
 	// untracked makes queries lock their rows, as with a coordinator that does not track reads.
 	untracked atomic.Bool
 }
@@ -42,31 +44,32 @@ type commitGate struct {
 func (g *commitGate) release() { g.opens.Do(func() { close(g.open) }) }
 
 func onHybridBanks(t *testing.T, tests map[string]func(*hybridBank)) {
-	on := func(t *testing.T, driver, dsn string) {
-		prepared(t, driver, dsn)
-		plain, err := sql.Open(driver, dsn)
-		require.NoError(t, err)
-		defer plain.Close()
-		_, err = plain.Exec("CREATE TABLE account (id INT PRIMARY KEY, owner INT, n INT)")
-		require.NoError(t, err)
-		for name, test := range tests {
-			t.Run(name, func(t *testing.T) {
-				for _, statement := range []string{"DELETE FROM account", "INSERT INTO account VALUES (1, 7, 100), (2, 7, 100)"} {
-					_, err := plain.Exec(statement)
-					require.NoError(t, err)
-				}
-				b := &hybridBank{T: t}
-				address := servertest.Start(t)
-				b.tm, b.db = b.openService(address, driver, dsn)
-				_, b.other = b.openService(address, driver, dsn)
-				test(b)
-			})
-		}
-	}
 	testenv.Together(t, map[string]func(*testing.T){
-		"PostgreSQL": func(t *testing.T) { on(t, "pgx", testenv.PostgreSQL(t)) },
-		"MariaDB":    func(t *testing.T) { on(t, "mysql", testenv.MariaDB(t)) },
+		"PostgreSQL": func(t *testing.T) { onHybridBank(t, "pgx", testenv.PostgreSQL(t), tests) },
+		"MariaDB":    func(t *testing.T) { onHybridBank(t, "mysql", testenv.MariaDB(t), tests) },
 	})
+}
+
+// onHybridBank runs each test on fresh accounts, and with a coordinator that has learned nothing about its queries.
+func onHybridBank(t *testing.T, driver, dsn string, tests map[string]func(*hybridBank)) {
+	prepared(t, driver, dsn)
+	plain, err := sql.Open(driver, dsn)
+	require.NoError(t, err)
+	defer plain.Close()
+	require.NoError(t, execute(t.Context(), plain, "CREATE TABLE account (id INT PRIMARY KEY, owner INT, n INT)"))
+	require.NoError(t, execute(t.Context(), plain, "CREATE TABLE note (id INT PRIMARY KEY)"))
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			for _, statement := range []string{"DELETE FROM note", "DELETE FROM account", "INSERT INTO account VALUES (1, 7, 100), (2, 7, 100)"} {
+				require.NoError(t, execute(t.Context(), plain, statement))
+			}
+			b := &hybridBank{T: t, driver: driver}
+			address := servertest.Start(t)
+			b.tm, b.db = b.openService(address, driver, dsn)
+			_, b.other = b.openService(address, driver, dsn)
+			test(b)
+		})
+	}
 }
 
 func (b *hybridBank) openService(address, driver, dsn string) (*tm.Manager, *sql.DB) {
@@ -93,6 +96,14 @@ func (c gatedCoordinator) RegisterResource(ctx context.Context, r rm.Resource) e
 		r = gatedResource{r, c.bank}
 	}
 	return c.Coordinator.RegisterResource(ctx, r)
+}
+
+func (c gatedCoordinator) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
+	id, err := c.Coordinator.RegisterBranch(ctx, r)
+	if r.Type == protocol.TypeXA {
+		c.bank.lastXABranch.Store(id)
+	}
+	return id, err
 }
 
 func (c gatedCoordinator) TracksReads(ctx context.Context) (bool, error) {
@@ -122,7 +133,7 @@ type gatedResource struct {
 }
 
 func (r gatedResource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	if gate := r.bank.gate.Load(); gate != nil {
+	if gate := r.bank.gate.Load(); gate != nil && b.ID == r.bank.lastXABranch.Load() {
 		gate.reach.Do(func() { close(gate.reached) })
 		<-gate.open
 	}
@@ -163,6 +174,32 @@ func (b *hybridBank) load(ctx context.Context, query string) (n int) {
 	b.Helper()
 	require.NoError(b, b.db.QueryRowContext(ctx, query).Scan(&n))
 	return n
+}
+
+func (b *hybridBank) loadList(ctx context.Context) {
+	rows, err := b.db.QueryContext(ctx, "SELECT id, n FROM account WHERE owner = 7")
+	require.NoError(b, err)
+	require.NoError(b, rows.Close())
+}
+
+func (b *hybridBank) inXABranch(ctx context.Context, statements ...string) error {
+	tx, err := b.db.BeginTx(underXA(ctx), nil)
+	require.NoError(b, err)
+	for _, statement := range statements {
+		_, err := tx.ExecContext(ctx, statement)
+		require.NoError(b, err)
+	}
+	return tx.Commit()
+}
+
+// upsertAfterInsert finds no account 3, lets another transaction run an insert, and then upserts account 3 under XA.
+func (b *hybridBank) upsertAfterInsert(insert string) error {
+	onConflict := map[string]string{"pgx": "ON CONFLICT (id) DO UPDATE SET n = 9", "mysql": "ON DUPLICATE KEY UPDATE n = 9"}[b.driver]
+	return b.run(func(ctx context.Context) error {
+		require.ErrorIs(b, b.db.QueryRowContext(ctx, "SELECT n FROM account WHERE id = 3").Scan(new(int)), sql.ErrNoRows)
+		b.meanwhile(underXA, insert)
+		return execute(underXA(ctx), b.db, "INSERT INTO account VALUES (3, 7, 9) "+onConflict)
+	})
 }
 
 func execute(ctx context.Context, db *sql.DB, statement string) error {
@@ -243,6 +280,34 @@ func TestAlsoXAAcceptsWritesThatLoseNothing(t *testing.T) {
 		"another column has changed": afterLoad("UPDATE account SET owner = 8 WHERE id = 1", saveFirst, 110),
 		"a relative change":          afterLoad(debitFirst, debitFirst, 40),
 		"an insert":                  afterLoad(debitFirst, "INSERT INTO account VALUES (3, 7, 0)", 70),
+		"a relative change beside a delete in another table": func(b *hybridBank) {
+			require.NoError(b, b.run(func(ctx context.Context) error {
+				b.load(ctx, loadFirst)
+				b.meanwhile(underXA, debitFirst)
+				return b.inXABranch(ctx, debitFirst, "DELETE FROM note WHERE id = 1")
+			}))
+			assert.Equal(b, 40, b.load(b.Context(), loadFirst))
+		},
+		"another key has appeared": func(b *hybridBank) {
+			require.NoError(b, b.upsertAfterInsert("INSERT INTO account VALUES (4, 7, 5)"))
+			assert.Equal(b, 9, b.load(b.Context(), "SELECT n FROM account WHERE id = 3"))
+		},
+		"a list with the transaction's own insert": func(b *hybridBank) {
+			require.NoError(b, b.run(func(ctx context.Context) error {
+				b.loadList(ctx)
+				b.meanwhile(underXA, "INSERT INTO account VALUES (4, 8, 5)")
+				require.NoError(b, execute(ctx, b.db, "INSERT INTO account VALUES (3, 7, 1)"))
+				return execute(ctx, b.db, "DELETE FROM account WHERE owner = 7")
+			}))
+			assert.Equal(b, 5, b.load(b.Context(), "SELECT SUM(n) FROM account"))
+		},
+		"a repeatable read beside a branch of unknown tables": func(b *hybridBank) {
+			require.NoError(b, b.tm.Run(b.Context(), tm.Options{RepeatableRead: true}, func(ctx context.Context) error {
+				assert.Equal(b, 100, b.load(ctx, loadFirst))
+				b.meanwhile(func(ctx context.Context) context.Context { return datasource.WithXA(ctx, datasource.NoIsolation) }, "INSERT INTO note VALUES (1)")
+				return nil
+			}))
+		},
 		"the transaction's own change": func(b *hybridBank) {
 			require.NoError(b, b.run(func(ctx context.Context) error {
 				b.load(ctx, loadFirst)
@@ -261,14 +326,38 @@ func TestAlsoXAAcceptsWritesThatLoseNothing(t *testing.T) {
 	})
 }
 
+func TestAnXABranchMayLockALoadedTable(t *testing.T) {
+	onHybridBank(t, "pgx", testenv.PostgreSQL(t), map[string]func(*hybridBank){"LOCK TABLE": func(b *hybridBank) {
+		require.NoError(b, b.run(func(ctx context.Context) error {
+			b.load(ctx, loadFirst)
+			return b.inXABranch(ctx, "LOCK TABLE account", saveFirst)
+		}))
+		assert.Equal(b, 110, b.load(b.Context(), loadFirst))
+	}})
+}
+
 func TestATQueriesSeeXABranchesAsOneDatabaseWould(t *testing.T) {
 	repeatable := tm.Options{RepeatableRead: true}
+	sumDuringTransfer := func(debitMode func(context.Context) context.Context) func(*hybridBank) {
+		return func(b *hybridBank) {
+			transfer := func(ctx context.Context) error {
+				if err := execute(debitMode(ctx), b.db, debitFirst); err != nil {
+					return err
+				}
+				return execute(underXA(ctx), b.db, "UPDATE account SET n = n + 30 WHERE id = 2")
+			}
+			b.whileCommitting(transfer, func() {
+				require.NoError(b, b.run(func(ctx context.Context) error {
+					assert.Equal(b, 200, b.load(ctx, "SELECT SUM(n) FROM account"))
+					return nil
+				}))
+			})
+		}
+	}
 	onHybridBanks(t, map[string]func(*hybridBank){
 		"a list is not replaced after an insert": func(b *hybridBank) {
 			err := b.run(func(ctx context.Context) error {
-				rows, err := b.db.QueryContext(ctx, "SELECT id, n FROM account WHERE owner = 7")
-				require.NoError(b, err)
-				require.NoError(b, rows.Close())
+				b.loadList(ctx)
 				b.meanwhile(underXA, "INSERT INTO account VALUES (3, 7, 5)")
 				if err := execute(ctx, b.db, "DELETE FROM account WHERE owner = 7"); err != nil {
 					return err
@@ -277,6 +366,10 @@ func TestATQueriesSeeXABranchesAsOneDatabaseWould(t *testing.T) {
 			})
 			require.ErrorIs(b, err, tm.ErrLockConflict)
 			assert.Equal(b, 205, b.load(b.Context(), "SELECT SUM(n) FROM account"))
+		},
+		"an upsert does not replace a row that has appeared": func(b *hybridBank) {
+			require.ErrorIs(b, b.upsertAfterInsert("INSERT INTO account VALUES (3, 7, 5)"), tm.ErrLockConflict)
+			assert.Equal(b, 5, b.load(b.Context(), "SELECT n FROM account WHERE id = 3"))
 		},
 		"a repeatable read is invalidated": func(b *hybridBank) {
 			require.ErrorIs(b, b.tm.Run(b.Context(), repeatable, func(ctx context.Context) error {
@@ -293,20 +386,8 @@ func TestATQueriesSeeXABranchesAsOneDatabaseWould(t *testing.T) {
 				}))
 			})
 		},
-		"a sum does not show half of a transfer": func(b *hybridBank) {
-			transfer := func(ctx context.Context) error {
-				if err := execute(ctx, b.db, debitFirst); err != nil {
-					return err
-				}
-				return execute(underXA(ctx), b.db, "UPDATE account SET n = n + 30 WHERE id = 2")
-			}
-			b.whileCommitting(transfer, func() {
-				require.NoError(b, b.run(func(ctx context.Context) error {
-					assert.Equal(b, 200, b.load(ctx, "SELECT SUM(n) FROM account"))
-					return nil
-				}))
-			})
-		},
+		"a sum does not show an AT debit without its XA credit": sumDuringTransfer(underAT),
+		"a sum does not show an XA debit without its XA credit": sumDuringTransfer(underXA),
 		"a plain query does not wait for a commit": func(b *hybridBank) {
 			b.whileCommitting(func(ctx context.Context) error { return execute(underXA(ctx), b.db, debitFirst) }, func() {
 				require.NoError(b, b.run(func(ctx context.Context) error {

@@ -113,7 +113,7 @@ func (g *atGuard) check(ctx context.Context, t *localTx) error {
 	if err := g.awaitTables(ctx, t, tables); err != nil || r.at.CheckBranch == nil {
 		return err
 	}
-	return r.at.CheckBranch(ctx, hybrid.Branch{XID: t.xid, ID: t.branch.name.id, Tables: tables, Statements: g.statements})
+	return r.at.CheckBranch(ctx, hybrid.Branch{XID: t.xid, ID: t.branch.name.id, Tables: tables, LocksTables: needsOtherSession, Statements: g.statements})
 }
 
 // awaitTables waits up to tableLockTimeout for other transactions to release their row locks in the tables.

@@ -232,7 +232,7 @@ func ParseTurn(h Head) Turn { return Turn{h[protocol.HeadWaited] != ""} }
 // CheckTables asks whether another transaction holds any row of the given tables. The request has the flag
 // `qiao-tables`, and a lock key that lists tables without rows, such as `t1:;t2:;`. The response is valid only if it
 // has the same flag. It is lockable if no other transaction holds a row. Otherwise it has a Conflict that names the
-// row.
+// row. A coordinator that does not track reads ignores the rows that their holders have only read.
 type CheckTables struct{ Tables []string }
 
 // Head encodes the operation. The tables are encoded separately, by LockKey.

@@ -201,8 +201,7 @@ type CheckWrites struct {
 	// Always true. It tells a node of the previous release that the caller sends `beforeAlias`.
 	Aliases bool `json:"aliases,omitempty"`
 	// If the branch is an XA branch: the tables in which it has changed or locked rows. Its `rows` are the rows that the
-	// transaction has read there, with their committed values. Without this member, an XA branch counts as a writer of
-	// all tables of its database.
+	// transaction has read there, with their committed values.
 	XATables []string `json:"xaTables,omitempty"`
 	// The tables in which an XA branch may overwrite rows that `rows` lacks. The request is refused if the transaction
 	// has read such a table, and another transaction has written to it.

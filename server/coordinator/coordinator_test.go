@@ -220,6 +220,23 @@ func TestTableQuery(t *testing.T) {
 	})
 }
 
+// On a shared store every query locks its rows, so a reader must not keep XA branches out of its table.
+func TestTableQueryIgnoresReadersOnASharedStore(t *testing.T) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
+		holder := b.begin(time.Minute)
+		other := b.begin(time.Minute)
+		isFree := func() bool {
+			a := b.post(b.c, ours, &protocol.GlobalLockQuery{XID: other, ResourceID: "db", LockKey: "t:"}, ext.CheckTables{}.Head())
+			synctest.Wait()
+			return a.message().(*protocol.GlobalLockQueryResult).Lockable
+		}
+		b.ask(ours, &protocol.BranchRegister{XID: holder, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1,2", ApplicationData: ext.LocksOnlyData})
+		require.True(t, isFree())
+		b.register(holder, protocol.TypeAT, "db", "t:2")
+		require.False(t, isFree(), "the holder has changed a row that it had read")
+	})
+}
+
 // The due-loop retries a transaction that is due until the store stops failing.
 func TestDueLoopSurvivesTheStore(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {

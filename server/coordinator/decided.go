@@ -45,6 +45,8 @@ type decisionQuery struct {
 	forRead bool
 	// statement is set if the rows count as read by a transaction with repeatable reads.
 	statement string
+	// tablePairs holds the entries of splitCommits under which two XA branches may have fractured the query.
+	tablePairs []uint64
 }
 
 func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Head) *decisionQuery {

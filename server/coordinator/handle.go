@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
@@ -527,9 +528,13 @@ func (q *lockQueryRequest) refuse(held *storage.LockHeld, deadlock string) {
 // tableQuery handles an ext.CheckTables. The reply is lockable unless another transaction holds a lock on any row of
 // the tables in the lock key.
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
+	var ignores func(*storage.LockHeld) bool
+	if !c.tracksReads() { // Every query locks its rows here, and readers would keep XA branches out of a busy table.
+		ignores = (&decisionQuery{lockRequest: lockRequest{c: c}}).unseenByRead(ctx, math.MaxInt64)
+	}
 	var err error
 	for _, resource := range append([]string{m.ResourceID}, c.aliases(m.ResourceID)...) {
-		err = storage.CheckTables(ctx, c.cfg.Store, m.XID, resource, ext.ParseCheckTables(m.LockKey).Tables)
+		err = storage.CheckTables(ctx, c.cfg.Store, m.XID, resource, ext.ParseCheckTables(m.LockKey).Tables, ignores)
 		if err != nil {
 			break
 		}

@@ -233,6 +233,9 @@ func (c *Coordinator) noteRead(
 		rows, _ := q.rowKeys() // check has parsed the same keys.
 		hashes := hashesOfRead(rows, q.Shared)
 		wholeFor := c.splits.wholeFor(hashes, read.From, c.cfg.Clock)
+		if len(q.tablePairs) > 0 {
+			wholeFor = max(min(wholeFor, c.splits.since(q.tablePairs, c.cfg.Clock)), time.Microsecond)
+		}
 		checked.WholeForMicros = wholeFor.Microseconds()
 		if len(read.Branches) > 0 {
 			began := c.cfg.Clock().Add(-age - assumedTransit)

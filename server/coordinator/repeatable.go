@@ -157,6 +157,9 @@ func changeBy(s *storage.State) readset.Change {
 
 // applyToTables records that any row of the tables may have changed. The caller holds r.mu.
 func (r *repeatableReads) applyToTables(change readset.Change, tables []uint64) {
+	if len(tables) == 0 {
+		return
+	}
 	r.commits.note(tables, r.clock)
 	r.validator.ApplyToAll(change, func(row storage.RowKey) bool { return intersect(tables, tableHashesOfRows(row)) })
 }

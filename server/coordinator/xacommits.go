@@ -38,6 +38,8 @@ type xaCommit struct {
 	saved []uint64
 	// siblings holds the rows that the transaction's AT branches have changed, in ascending order.
 	siblings []uint64
+	// pairs combines each of tables with each table of the transaction's other XA branches, as appendPairs does.
+	pairs []uint64
 }
 
 // savedMark separates the entries of xaCommit.saved from the other entries of dirtyRows.
@@ -84,7 +86,7 @@ func (c *Coordinator) xaWritesOf(s *storage.State, b *storage.Branch) (writes re
 	for _, table := range writes.Tables {
 		tables = append(tables, tableHash(b.ResourceID, table))
 	}
-	if len(tables) == 0 {
+	if writes.Lost {
 		tables = append(tables, tableHash(b.ResourceID, anyTable))
 	}
 	return writes, tables
@@ -120,9 +122,19 @@ func (c *Coordinator) newXACommit(s *storage.State, b *storage.Branch) *xaCommit
 		})
 	}
 	for i := range s.Branches {
-		commit.siblings = appendChangedRows(commit.siblings, &s.Branches[i])
+		other := &s.Branches[i]
+		commit.siblings = appendChangedRows(commit.siblings, other)
+		if other.ID == b.ID || other.ResourceID != b.ResourceID || !changesUnderXA(other) {
+			continue
+		}
+		otherWrites, _ := c.xaWritesOf(s, other)
+		for _, table := range otherWrites.Tables {
+			commit.pairs = appendPairs(commit.pairs, tables, table)
+		}
 	}
 	slices.Sort(commit.siblings)
+	slices.Sort(commit.pairs)
+	commit.pairs = slices.Compact(commit.pairs)
 	return commit
 }
 
@@ -130,6 +142,7 @@ func (c *Coordinator) newXACommit(s *storage.State, b *storage.Branch) *xaCommit
 func (c *Coordinator) finishXACommit(s *storage.State, b *storage.Branch, commit *xaCommit) {
 	c.repeatable.noteXACommit(s, commit.tables)
 	c.dirty.note(commit.saved, c.cfg.Clock)
+	c.splits.note(commit.pairs, c.cfg.Clock)
 	c.splits.noteXACommit(s.Global.ID, b, commit.siblings, c.cfg.Clock)
 	c.xa.remove(b, c.ids.counter.Load())
 }
@@ -197,6 +210,18 @@ func (x *xaCommits) wrote(resources []string, table string, since int64) bool {
 	return slices.ContainsFunc(hashes, func(hash uint64) bool { return *x.finishSlot(hash) >= since })
 }
 
+// pairsOfTables returns the values of xaCommit.pairs that can fracture a query of the tables.
+func pairsOfTables(resources, tables []string) (pairs []uint64) {
+	var hashes []uint64
+	for _, table := range tables {
+		hashes = append(hashes, tableHashesOf(resources, table)...)
+	}
+	for _, table := range tables {
+		pairs = appendPairs(pairs, hashes, protocol.UnqualifiedTable(table))
+	}
+	return pairs
+}
+
 func intersect(a, b []uint64) bool {
 	return slices.ContainsFunc(a, func(hash uint64) bool { return slices.Contains(b, hash) })
 }
@@ -205,7 +230,7 @@ func intersect(a, b []uint64) bool {
 // decided, so that the query runs again if it has overlapped such a branch. Only three kinds of query are affected:
 //   - A repeatable read needs the latest values of the branch's tables.
 //   - A queued read is about to be saved, so it needs the values that the previous holder of its rows has saved.
-//   - A query of several rows must not show the transaction's AT branches without its XA branch.
+//   - A query of several rows must not show the transaction's other branches without this one.
 func (c *Coordinator) checkReadAgainstXA(q *decisionQuery, resources []string, read *ext.CheckRead, decided *ext.Decided) *storage.LockHeld {
 	rows, _ := q.rowKeys() // check has parsed the same keys.
 	var saved []uint64
@@ -225,6 +250,12 @@ func (c *Coordinator) checkReadAgainstXA(q *decisionQuery, resources []string, r
 		})
 		if commit != nil {
 			return &storage.LockHeld{Key: row, Holder: commit.holder}
+		}
+	}
+	if len(rows) > 1 {
+		q.tablePairs = pairsOfTables(resources, read.From)
+		if commit := c.xa.find(resources, func(commit *xaCommit) bool { return intersect(commit.pairs, q.tablePairs) }); commit != nil {
+			return &storage.LockHeld{Key: rows[0], Holder: commit.holder}
 		}
 	}
 	decided.CleanFor = min(decided.CleanFor, c.dirty.since(saved, c.cfg.Clock))

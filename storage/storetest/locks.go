@@ -171,7 +171,7 @@ func testCheckTables(w *world) {
 	s := w.begin("t:1,2;Shop.`Item`:3")
 	other := w.begin("u:1")
 	check := func(xid, resource string, tables ...string) error {
-		return storage.CheckTables(w.Context(), w.store, xid, resource, tables)
+		return storage.CheckTables(w.Context(), w.store, xid, resource, tables, nil /* ignores */)
 	}
 	w.beforeAndAfterReopen(func() {
 		require.NoError(w, check(other.XID, resource, "x", "u", "shop"))

@@ -10,6 +10,8 @@ type Branch struct {
 	ID  int64
 	// Tables lists the tables in which the branch has changed or locked rows.
 	Tables []string
+	// LocksTables is true if the branch may keep other connections from reading a table, as TRUNCATE does on PostgreSQL.
+	LocksTables bool
 	// Statements holds the SQL texts that the branch has run.
 	Statements map[string]bool
 }

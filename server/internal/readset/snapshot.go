@@ -57,6 +57,7 @@ type savedBranch struct {
 	Rows     []savedRow
 	Lookups  []savedLookup
 	Accepted []string
+	XA       XAWrites
 }
 
 // savedSetEdit names the branches by their ids, which are 0 for a branch that has failed.
@@ -110,7 +111,7 @@ func (t *transaction) save(number int64) savedTransaction {
 	ids := make(map[*branchUndo]int64, len(t.branches))
 	for id, undo := range t.branches {
 		ids[undo] = id
-		b := savedBranch{ID: id, Lookups: saveLookups(undo.lookups), Accepted: undo.accepted}
+		b := savedBranch{ID: id, Lookups: saveLookups(undo.lookups), Accepted: undo.accepted, XA: undo.xa}
 		for r, columns := range undo.columns {
 			b.Rows = append(b.Rows, savedRow{Resource: keys[r].resource, Fingerprint: keys[r].fingerprint, Columns: saveColumns(columns)})
 		}
@@ -161,7 +162,7 @@ func (t *transaction) restore(saved savedTransaction) {
 		t.rows[rowKey{r.Resource, r.Fingerprint}] = &row{r.Query, r.ReadAfter, countKeys{r.AnyName, r.OwnName}, restoreColumns(r.Columns), r.Saved}
 	}
 	for _, b := range saved.Branches {
-		undo := &branchUndo{columns: map[*row][]column{}, lookups: restoreLookups(b.Lookups), accepted: b.Accepted}
+		undo := &branchUndo{columns: map[*row][]column{}, lookups: restoreLookups(b.Lookups), accepted: b.Accepted, xa: b.XA}
 		for _, r := range b.Rows {
 			undo.columns[t.rows[rowKey{r.Resource, r.Fingerprint}]] = restoreColumns(r.Columns)
 		}

@@ -97,7 +97,7 @@ func TestASuccessorValidatesRepeatableReads(t *testing.T) {
 func TestTheSnapshotHasBeenComparedWithEveryField(t *testing.T) {
 	for value, fields := range map[reflect.Type]int{
 		reflect.TypeFor[transaction](): 7, reflect.TypeFor[row](): 5, reflect.TypeFor[column](): 8, reflect.TypeFor[lookup](): 2,
-		reflect.TypeFor[branchUndo](): 4, reflect.TypeFor[setEdit](): 3, reflect.TypeFor[reader](): 5, reflect.TypeFor[watch](): 3,
+		reflect.TypeFor[branchUndo](): 5, reflect.TypeFor[setEdit](): 3, reflect.TypeFor[reader](): 5, reflect.TypeFor[watch](): 3,
 	} {
 		assert.Equal(t, fields, value.NumField(), "add the new field of %v to snapshot.go, and raise the version of the bequest", value)
 	}

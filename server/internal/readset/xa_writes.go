@@ -11,8 +11,10 @@ import (
 
 // XAWrites holds the changes that an XA branch has reported with ext.CheckWrites.
 type XAWrites struct {
-	// Tables is nil if the branch has reported nothing, or if its report is lost.
+	// Tables is nil if the branch has reported nothing, as in XA mode.
 	Tables []string
+	// Lost is true if the branch may have sent a report that the Memory lacks.
+	Lost bool
 	// Saved holds the lock keys of the rows that the transaction has loaded, and that the branch may have overwritten.
 	Saved []string
 }
@@ -40,7 +42,7 @@ func (m *Memory) XAWrites(transaction, branch int64) XAWrites {
 	if t := m.transactions[transaction]; t != nil && t.branches[branch] != nil {
 		return t.branches[branch].xa
 	}
-	return XAWrites{}
+	return XAWrites{Lost: m.incomplete(transaction)}
 }
 
 // checkUnlisted refuses an XA branch that may overwrite unknown rows of the tables, unless the transaction has not read

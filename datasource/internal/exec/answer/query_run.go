@@ -242,7 +242,11 @@ func (r *queryRun) findMissing(ctx context.Context, read reader, t strategy.Tabl
 			return nil, err
 		}
 		if !exists[d.names[i].Row] {
-			missing = append(missing, [2]uint64{image.IndexFingerprint(t.Table, d.names[i].Columns, name), 0})
+			key := image.IndexFingerprint(t.Table, d.names[i].Columns, name)
+			missing = append(missing, [2]uint64{key, 0})
+			if at := slices.IndexFunc(searched, func(c plan.Conflict) bool { return c.Row == d.names[i].Row }); at >= 0 {
+				t.Selection.Locks.NoteMissing(t.Table, key, searched[at])
+			}
 		}
 	}
 	return missing, locks.Add(t.Table, existing)

@@ -195,6 +195,9 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 					KeysAfter:  keyFingerprints(w.table, r.after),
 					Search:     w.search,
 				}
+				if inserted[r.fingerprint] { // Removing its own row from a list loses no other transaction's insert.
+					described.Search = 0
+				}
 				if r.before == nil {
 					inserted[r.fingerprint] = true
 				}

@@ -6,52 +6,61 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/protocol"
 )
 
-// XAOverwrites holds the columns that the statements of an XA branch may overwrite, judging by their text alone. A
-// column counts in each of the branch's tables, because a statement may name a view or a partition.
-type XAOverwrites struct {
-	all bool
-	// columns has names in lower case.
-	columns []string
-}
+// XAOverwrites holds the columns that the statements of an XA branch may overwrite, judging by their text alone.
+type XAOverwrites []xaOverwrite
 
-// IsEmpty reports whether the statements only read, insert or make relative changes.
-func (o XAOverwrites) IsEmpty() bool { return !o.all && len(o.columns) == 0 }
+// xaOverwrite names a column. An empty name stands for any table or any column.
+type xaOverwrite struct{ table, column string }
 
-// Include reports whether the statements may overwrite a column.
-func (o XAOverwrites) Include(column string) bool {
-	return o.all || slices.Contains(o.columns, strings.ToLower(column))
-}
-
-// OverwritesOf classifies statements. A statement that AT cannot analyse, such as a CALL, may overwrite anything.
-func OverwritesOf(d dialect.Dialect, statements map[string]bool) (o XAOverwrites) {
+// OverwritesOf classifies the statements of a branch that has changed the tables. A statement that AT cannot analyse, such
+// as a CALL, may overwrite anything.
+func OverwritesOf(d dialect.Dialect, statements map[string]bool, tables []string) (o XAOverwrites) {
 	for text := range statements {
 		st, err := d.Parse(text, 0 /* mode */)
 		if err == nil {
 			st.Reads, err = sqlparse.ReadsOf(d.ID(), 0 /* mode */, text, st.Kind)
 		}
 		if err != nil {
-			return XAOverwrites{all: true}
+			return XAOverwrites{{}}
 		}
-		o.add(st)
+		table := protocol.UnqualifiedTable(st.Table)
+		if !slices.Contains(tables, table) || st.Wrapped != nil || st.Joined != nil { // such as a view or a join
+			table = ""
+		}
+		for _, column := range overwrittenBy(st) {
+			o = append(o, xaOverwrite{table, column})
+		}
 	}
 	return o
 }
 
-func (o *XAOverwrites) add(st *sqlparse.Statement) {
+// overwrittenBy returns the columns that a statement may overwrite, or "" for any column.
+func overwrittenBy(st *sqlparse.Statement) []string {
 	switch {
 	case st.Kind == sqlparse.Update && st.Wrapped == nil && st.Joined == nil:
-		for _, column := range st.Set {
+		return slices.DeleteFunc(slices.Clone(st.Set), func(column string) bool {
 			isTested := slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
 				return strings.EqualFold(e.Column, column) && len(e.Values) == 1
 			})
-			if !isTested && !st.Reads.IsRelative(st.Qualifier(), column) {
-				o.columns = append(o.columns, strings.ToLower(column))
-			}
-		}
+			return isTested || st.Reads.IsRelative(st.Qualifier(), column)
+		})
 	case st.Kind == sqlparse.Insert && st.Wrapped == nil && st.Conflict <= sqlparse.Skip:
+		return nil
 	case st.Kind == sqlparse.Insert, st.Kind == sqlparse.Update, st.Kind == sqlparse.Delete, len(st.Calls) > 0:
-		o.all = true
+		return []string{""}
 	}
+	return nil
+}
+
+// In returns the overwrites in one table, given by its unqualified name.
+func (o XAOverwrites) In(table string) XAOverwrites {
+	return slices.DeleteFunc(slices.Clone(o), func(w xaOverwrite) bool { return w.table != "" && w.table != table })
+}
+
+// Include reports whether the statements may overwrite a column.
+func (o XAOverwrites) Include(column string) bool {
+	return slices.ContainsFunc(o, func(w xaOverwrite) bool { return w.column == "" || strings.EqualFold(w.column, column) })
 }

@@ -95,7 +95,7 @@ func (l *Locker) hasReadChangedTable() bool {
 // because the values in the statement are out of date.
 type staleWrite struct {
 	error
-	// mayBeOwnRow is true if the coordinator has no values of the row, because it has lost them or the query found none.
+	// mayBeOwnRow is true if the coordinator has no values of the row, because it has lost them or no query found it.
 	mayBeOwnRow bool
 	// readsLost is true in the first of these cases.
 	readsLost bool
@@ -193,8 +193,8 @@ func (l *Locker) sendWrites(ctx context.Context, request ext.CheckWrites) error 
 	if stale == nil {
 		return err
 	}
-	if err := InvalidError(stale.Invalid); err != nil {
-		return err
+	if err := stale.Err(); err != nil {
+		return &staleWrite{error: err, mayBeOwnRow: !stale.Permanent}
 	}
 	conflict := &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}
 	return &staleWrite{error: conflict, mayBeOwnRow: stale.Column == "", readsLost: stale.Query == ""}

@@ -62,6 +62,7 @@ type RowLocks interface {
 	RegisterDuring(ctx context.Context, keys lockkey.Set, work func())
 	ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool) (release func(), _ error)
 	NoteRead(table string)
+	NoteMissing(table *schema.Table, fingerprint uint64, search plan.Conflict)
 	NoteLoaded(table *schema.Table, columns []schema.Column, rows []image.Row)
 	NoteSharedRead(table *schema.Table)
 	RememberRead(read ext.CheckRead, exposed bool)
