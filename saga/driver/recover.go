@@ -308,7 +308,7 @@ func (d *Driver) adopt(ctx context.Context) ([]*machine.Log, error) {
 	}
 	if errors.Is(err, sagalog.ErrOrphanScan) {
 		d.failures.takeovers.Failed(ctx, d.Application, task,
-			"saga: sagas that a release up to 0.5.0 has left without an owner cannot be found; all others are recovered", "error", err)
+			"saga: sagas without an owner cannot be found; all others are recovered", "error", err)
 		return logs, nil
 	}
 	d.failures.takeovers.Done(ctx, d.Application, task)
