@@ -34,9 +34,11 @@ func TestMissesKeepAlives(t *testing.T) {
 	w.list(other)
 	require.True(t, a.MissesKeepAlives(), "no link")
 	link := ext.Link{Node: other, Meant: a.address, Capabilities: ext.Extended | ext.Listed | ext.CanKeepAlive}
+	linked := time.Now()
 	conn := a.silentPeer(&protocol.RegisterTM{}, link.Head())
 	require.False(t, a.MissesKeepAlives())
 	eventually(t, a.MissesKeepAlives, "a silent link")
+	require.Less(t, time.Since(linked), ext.GoneAfter, "the node must notice before a lease runs out")
 	require.NoError(t, conn.Err())
 }
 
