@@ -262,7 +262,6 @@ func (s *lampShop) saveStaleValue() error {
 	return err
 }
 
-
 // tryOnLockedRow runs a TCC try whose write the rollback of another transaction would overwrite.
 func (s *lampShop) tryOnLockedRow() error {
 	ignore := func(context.Context, int) error { return nil }

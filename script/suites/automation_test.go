@@ -45,8 +45,8 @@ func TestAllBuildsShareOneCache(t *testing.T) {
 		"internal/testing/testenv/race.go",                                                           // only together with -race, which has its own cache keys
 		"saga/sagalog/mysqldriver_test.go", "script/demo/main_test.go", "script/tidy/weight_test.go", // go list compiles nothing
 	}
-	// Only one make target builds each of these modules, always with the same tag.
-	taggedModule := regexp.MustCompile(`go -C (samples/gozero|script/chart) `)
+	// These modules are always built with the same tag, and never in CI.
+	taggedModule := regexp.MustCompile(`go -C (samples/gozero|script/chart) |^\{"gozero",`)
 	for path, text := range readTree(t) {
 		if slices.Contains(exceptions, path) {
 			continue

@@ -530,7 +530,8 @@ func (q *lockQueryRequest) refuse(held *storage.LockHeld, deadlock string) {
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
 	var ignores func(*storage.LockHeld) bool
 	if !c.tracksReads() { // Every query locks its rows here, and readers would keep XA branches out of a busy table.
-		ignores = (&decisionQuery{lockRequest: lockRequest{c: c}}).unseenByRead(ctx, math.MaxInt64)
+		isUnchanged := (&decisionQuery{lockRequest: lockRequest{c: c}}).unseenByRead(ctx, math.MaxInt64)
+		ignores = func(held *storage.LockHeld) bool { return c.readLocks.originOf(held) != fromWrite && isUnchanged(held) }
 	}
 	var err error
 	for _, resource := range append([]string{m.ResourceID}, c.aliases(m.ResourceID)...) {
