@@ -226,6 +226,14 @@ func intersect(a, b []uint64) bool {
 	return slices.ContainsFunc(a, func(hash uint64) bool { return slices.Contains(b, hash) })
 }
 
+// hasSibling reports whether an AT branch of the transaction has changed the row. It ignores debits of the rows in counters.
+func (x *xaCommit) hasSibling(row storage.RowKey, counters map[storage.RowKey]bool) bool {
+	return slices.ContainsFunc(hashesOfRead([]storage.RowKey{row}, counters), func(hash uint64) bool {
+		_, found := slices.BinarySearch(x.siblings, hash)
+		return found
+	})
+}
+
 // checkReadAgainstXA returns a conflict if a query must wait for a committing XA branch. Otherwise it adjusts read and
 // decided, so that the query runs again if it has overlapped such a branch. Only three kinds of query are affected:
 //   - A repeatable read needs the latest values of the branch's tables.
@@ -233,30 +241,31 @@ func intersect(a, b []uint64) bool {
 //   - A query of several rows must not show the transaction's other branches without this one.
 func (c *Coordinator) checkReadAgainstXA(q *decisionQuery, resources []string, read *ext.CheckRead, decided *ext.Decided) *storage.LockHeld {
 	rows, _ := q.rowKeys() // check has parsed the same keys.
-	var saved []uint64
-	for _, row := range rows {
-		hashes := hashesOfRead([]storage.RowKey{row}, q.Shared)
-		if read.Queued {
-			saved = append(saved, hashes[0]^savedMark)
-		}
-		commit := c.xa.find(resources, func(commit *xaCommit) bool {
-			isSibling := func(hash uint64) bool {
-				_, found := slices.BinarySearch(commit.siblings, hash)
-				return found
-			}
-			return read.Repeatable && intersect(commit.tables, tableHashesOfRows(row)) ||
-				read.Queued && slices.Contains(commit.saved, hashes[0]^savedMark) ||
-				len(read.From) > 0 && slices.ContainsFunc(hashes, isSibling)
-		})
-		if commit != nil {
-			return &storage.LockHeld{Key: row, Holder: commit.holder}
-		}
-	}
 	if len(rows) > 1 {
 		q.tablePairs = pairsOfTables(resources, read.From)
-		if commit := c.xa.find(resources, func(commit *xaCommit) bool { return intersect(commit.pairs, q.tablePairs) }); commit != nil {
-			return &storage.LockHeld{Key: rows[0], Holder: commit.holder}
+	}
+	var saved []uint64 // has one element for each row, if the read is queued
+	if read.Queued {
+		for _, row := range rows {
+			_, table, pk := row.Split()
+			saved = append(saved, rowHash(table, pk)^savedMark)
 		}
+	}
+	var blocked int
+	commit := c.xa.find(resources, func(commit *xaCommit) bool {
+		for i, row := range rows {
+			blocked = i
+			if read.Repeatable && intersect(commit.tables, tableHashesOfRows(row)) ||
+				read.Queued && slices.Contains(commit.saved, saved[i]) ||
+				len(read.From) > 0 && commit.hasSibling(row, q.Shared) {
+				return true
+			}
+		}
+		blocked = 0
+		return intersect(commit.pairs, q.tablePairs)
+	})
+	if commit != nil {
+		return &storage.LockHeld{Key: rows[blocked], Holder: commit.holder}
 	}
 	decided.CleanFor = min(decided.CleanFor, c.dirty.since(saved, c.cfg.Clock))
 	if len(read.From) > 0 {

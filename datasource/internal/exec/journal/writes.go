@@ -250,9 +250,7 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	}
 
 	relative := w.isRelative(target, position)
-	testedInWhere := slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
-		return isColumn(e.Column) && len(e.Values) == 1
-	})
+	testedInWhere := testsInWhere(st, c.Name)
 	if !relative && !testedInWhere {
 		c.Overwrites = true
 	}
@@ -260,6 +258,13 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	// A version column is one that the statement both tests and advances, as in
 	// optimistic locking.
 	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
+}
+
+// testsInWhere reports whether the statement compares a column with one value, as in WHERE status = 'open'.
+func testsInWhere(st *sqlparse.Statement, column string) bool {
+	return slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
+		return strings.EqualFold(e.Column, column) && len(e.Values) == 1
+	})
 }
 
 var recurringEvent = regexp.MustCompile(`(?i)last|seen|^read_?(at|time)|^viewed|visited|login|accessed|heartbeat`)

@@ -42,10 +42,7 @@ func overwrittenBy(st *sqlparse.Statement) []string {
 	switch {
 	case st.Kind == sqlparse.Update && st.Wrapped == nil && st.Joined == nil:
 		return slices.DeleteFunc(slices.Clone(st.Set), func(column string) bool {
-			isTested := slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
-				return strings.EqualFold(e.Column, column) && len(e.Values) == 1
-			})
-			return isTested || st.Reads.IsRelative(st.Qualifier(), column)
+			return testsInWhere(st, column) || st.Reads.IsRelative(st.Qualifier(), column)
 		})
 	case st.Kind == sqlparse.Insert && st.Wrapped == nil && st.Conflict <= sqlparse.Skip:
 		return nil
