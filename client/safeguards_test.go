@@ -46,9 +46,7 @@ func TestAFlagOfWithoutTurnsOffOnlyItsSafeguard(t *testing.T) {
 }
 
 func TestSeatasCoordinatorNeedsCheckedCommitsOff(t *testing.T) {
-	tc := reserveTC(t)
-	tc.java = true
-	tc.start()
+	tc := startJavaTC(t)
 	err := open(t, client.Config{}, tc).TM().Run(t.Context(), tm.Options{}, nothing)
 	require.ErrorIs(t, err, tm.ErrRefused)
 	require.ErrorContains(t, err, "Without: client.CheckedCommits")
