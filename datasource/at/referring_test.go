@@ -79,3 +79,39 @@ func TestOnlyOneOfTwoForeignKeysActs(t *testing.T) {
 		}
 	})
 }
+
+// With deferred constraints, a child row may get its reference before the parent row exists. Undoing the parent first
+// would fire the foreign key's action on the branch's own rows.
+func TestAChildIsWrittenBeforeItsParent(t *testing.T) {
+	const newAuthor = "INSERT INTO author VALUES (7, 'new', NULL)"
+	programs := map[string][]string{
+		"inserted":          {"INSERT INTO article VALUES (70, 7, NULL, 0)", newAuthor},
+		"then updated":      {"INSERT INTO article VALUES (70, 7, NULL, 0)", "UPDATE article SET n = 1 WHERE id = 70", newAuthor},
+		"moved":             {"UPDATE article SET author = 7 WHERE id = 10", newAuthor},
+		"a cycle":           {"INSERT INTO article VALUES (70, 7, NULL, 0)", "INSERT INTO author VALUES (7, 'new', 70)"},
+		"a grandchild":      {"INSERT INTO remark VALUES (700, 70)", "INSERT INTO article VALUES (70, 7, NULL, 0)", newAuthor},
+		"a new name":        {"INSERT INTO article VALUES (70, 1, 'new', 0)", "UPDATE author SET name = 'new' WHERE id = 1"},
+		"the former name":   {"INSERT INTO article VALUES (70, 1, 'old', 0)", "UPDATE author SET name = 'new' WHERE id = 1"},
+		"a replaced parent": {"DELETE FROM author WHERE id = 1", "INSERT INTO article VALUES (70, 1, NULL, 0)", "INSERT INTO author VALUES (1, 'new', NULL)"},
+	}
+	for _, action := range []string{"SET NULL", "CASCADE"} {
+		acts := " ON DELETE " + action + " ON UPDATE " + action + " DEFERRABLE"
+		e := onPostgres(t, settings{},
+			"CREATE TABLE author (id INT PRIMARY KEY, name TEXT UNIQUE, best INT)",
+			"CREATE TABLE article (id INT PRIMARY KEY, author INT REFERENCES author"+acts+", signed TEXT REFERENCES author (name)"+acts+", n INT)",
+			"CREATE TABLE remark (id INT PRIMARY KEY, article INT REFERENCES article"+acts+")",
+			"ALTER TABLE author ADD FOREIGN KEY (best) REFERENCES article"+acts,
+			"INSERT INTO author VALUES (1, 'old', NULL)", "INSERT INTO article VALUES (10, 1, NULL, 0)", "INSERT INTO remark VALUES (100, 10)")
+		all := func() string {
+			return e.dump("SELECT * FROM author ORDER BY id") + e.dump("SELECT * FROM article ORDER BY id") + e.dump("SELECT * FROM remark ORDER BY id")
+		}
+		before := all()
+		for name, statements := range programs {
+			t.Log(action, name)
+			ctx, x := e.global()
+			require.NoError(t, e.transact(ctx, append([]string{"SET CONSTRAINTS ALL DEFERRED"}, statements...)...))
+			e.tc.rollback(x)
+			require.Equal(t, before, all())
+		}
+	}
+}

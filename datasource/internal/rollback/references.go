@@ -19,13 +19,24 @@ const waitsForReferencesAdvice = "the rollback waits until they are deleted or r
 // statement's change to one table, and current holds its rows as they are now. For
 // example, deleting an inserted order would cascade to an order line that another
 // transaction has added since. The rollback is retried until no such rows remain.
+//
+// It first undoes the branch's own child rows that were written before their parent; see order.go.
 func (tx *transaction) guardReferences(ctx context.Context, s *step, current image.Image) error {
 	if tx.trial { // Phase one is only testing the undo, and other transactions cannot see the change yet.
 		return nil
 	}
 	if s.Kind == sqlparse.Insert {
 		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), hasHiddenChildren) // nil selects the keys that act on a delete
-		n, child, err := tx.countForeignChildren(ctx, s, current, visibleKeys)
+		usedKeys, err := tx.Referenced(ctx, s.table, current, visibleKeys)
+		if err != nil {
+			return err
+		}
+		for _, key := range usedKeys {
+			if err := tx.undoEarlyChildren(ctx, s, current, key); err != nil {
+				return err
+			}
+		}
+		n, child, err := tx.countForeignChildren(ctx, s, current, usedKeys)
 		if n > 0 {
 			return fmt.Errorf("undo an INSERT into table %s: %d rows of table %s refer to its rows by now, and would go with them: %s",
 				s.table.Name, n, child, waitsForReferencesAdvice)
@@ -51,11 +62,7 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 // countDetachedChildren counts the child rows that would lose their current parent row through the ON UPDATE action of key if
 // an UPDATE were undone. It also returns the name of the child table.
 func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
-	// ON UPDATE CASCADE normally just moves the children back with their parent. The
-	// exception is children that a deleted parent has left behind (orphans); see
-	// countAdoptedChildren.
-	mayHaveOrphans := key.CascadesToOrphans() && !s.Shape.NoOrphans
-	if key.OnUpdate == schema.NoAction || (key.OnUpdate == schema.Cascade && !mayHaveOrphans) {
+	if key.OnUpdate == schema.NoAction {
 		return 0, "", nil
 	}
 
@@ -74,7 +81,17 @@ func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, curre
 		return 0, "", nil
 	}
 
+	if !tx.java { // Java records no cascades, so its child rows may have followed their parent without an entry.
+		if err := tx.undoEarlyChildren(ctx, s, changed, key); err != nil {
+			return 0, "", err
+		}
+	}
 	if key.OnUpdate == schema.Cascade {
+		// The action normally just moves the children back with their parent. The exception is children that a deleted
+		// parent has left behind (orphans).
+		if !key.CascadesToOrphans() || s.Shape.NoOrphans {
+			return 0, "", nil
+		}
 		n, err = tx.countAdoptedChildren(ctx, s, changed, key)
 		return n, key.Table, err
 	}
@@ -135,7 +152,7 @@ func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (al
 // branch. It returns the first table that has any, and their number.
 //
 // A child row normally belongs to the branch if any step has changed it. If s is an INSERT, whose rows are about to be
-// deleted, a child row belongs to the branch only if s or an earlier step inserted it.
+// deleted, a child row belongs to the branch only if it is about to be deleted too.
 func (tx *transaction) countForeignChildren(ctx context.Context, s *step, rows image.Image, keys []schema.Reference) (n int, table string, err error) {
 	keys, err = tx.Referenced(ctx, s.table, rows, keys)
 	if err != nil {
@@ -155,13 +172,12 @@ func (tx *transaction) countForeignChildren(ctx context.Context, s *step, rows i
 		}
 
 		// Remove the rows that belong to the branch.
-		last := slices.Index(tx.steps, s)
-		for i, own := range tx.steps {
+		for _, own := range tx.steps {
 			if own.table.FullName() != child.FullName() {
 				continue
 			}
-			insertedSoFar := i <= last && own.Kind == sqlparse.Insert
-			if s.Kind == sqlparse.Insert && !insertedSoFar {
+			aboutToBeDeleted := own.Kind == sqlparse.Insert && own.progress == started
+			if s.Kind == sqlparse.Insert && !aboutToBeDeleted {
 				continue
 			}
 			_, foreign, err = image.Split(child, foreign, rowsOf(own.Entry))

@@ -67,7 +67,8 @@ type step struct {
 	// current holds the step's rows as they were last read from the database. It is nil before the first read.
 	current *image.Image
 	// initial holds the step's rows as they were before the rollback wrote anything. It is nil in a trial.
-	initial *image.Image
+	initial  *image.Image
+	progress progress
 }
 
 // rowsOf returns the image that has all rows and columns of an entry: the before image of a DELETE, and otherwise the
@@ -166,11 +167,11 @@ func (tx *transaction) readerOf(s *step) rowread.Reader {
 // undoSteps undoes all steps in reverse order.
 func (tx *transaction) undoSteps(ctx context.Context) error {
 	mergeKeyless(tx.steps) // Let the inserts into a table without a key share their table scans.
-	for i, s := range slices.Backward(tx.steps) {
-		err := tx.undoStepAndRetryBlocked(ctx, s)
+	for _, s := range slices.Backward(tx.steps) {
+		err := tx.undoOnce(ctx, s)
 		if errors.Is(err, ErrDirty) && !tx.trial {
 			tx.outside.changedOnlyMayHelp = !tx.outside.changedOnly && s.allowsChangedOnly()
-			err = tx.withDifferences(ctx, tx.steps[:i+1], err)
+			err = tx.withDifferences(ctx, tx.unfinishedSteps(), err)
 		}
 		if err != nil {
 			return s.annotateError(err)
