@@ -14,8 +14,8 @@ import (
 
 // The relay is the background loop that sends the outbox's messages. If a message
 // keeps failing, the relay sets it aside: the row stays in the table with set_aside
-// = 1, as a dead letter. This file lets an operator list, retry and discard such
-// messages.
+// = 1, as a dead letter, and later messages with its key wait. This file lets an
+// operator list, retry and discard such messages.
 
 // Backlog describes the unsent messages, for metrics and alerts.
 type Backlog struct {
@@ -74,13 +74,14 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 	return found, nil
 }
 
-// Retry puts the dead letters with these message IDs back into the queue, and returns how many it found. Later messages
-// with the same key may have been sent in the meantime, so a retried message can arrive out of order.
+// Retry puts the dead letters with these message IDs back into the queue, and returns how many it found. Each is sent
+// before the later messages with its key.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
 	return o.changeAside(ctx, "UPDATE qiao_outbox"+o.pool.IndexHint(ownsql.Primary)+" SET set_aside = 0, attempts = 0", ids)
 }
 
-// Discard deletes the dead letters with these message IDs, and returns how many it found.
+// Discard deletes the dead letters with these message IDs, and returns how many it found. The later messages with their
+// keys are then sent.
 func (o *Outbox) Discard(ctx context.Context, ids ...string) (int64, error) {
 	return o.changeAside(ctx, o.pool.DeleteByKey("qiao_outbox", ownsql.Primary), ids)
 }

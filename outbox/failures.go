@@ -219,7 +219,7 @@ func (f *failureTracker) retain(entries []entry) (removed []int64) {
 	for _, e := range entries {
 		m := f.messages[e.id]
 		t := f.topics[e.topic]
-		if m == nil || t == nil {
+		if m == nil || t == nil || e.aside {
 			continue
 		}
 		if topics[e.topic] == nil {

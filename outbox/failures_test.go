@@ -51,6 +51,35 @@ func TestMessagesThatFailHardlyDelayOthers(t *testing.T) {
 	}
 }
 
+func TestARefusedMessageHoldsUpOnlyItsKey(t *testing.T) {
+	onAll(t, func(g *rig) {
+		g.failBad(ErrRefused, 0)
+		g.put(Message{ID: "created", Topic: "bad", Key: "7"}, Message{ID: "paid", Topic: "good", Key: "7"},
+			Message{ID: "no key", Topic: "bad"}, Message{ID: "other key", Topic: "good", Key: "8"}, Message{ID: "also no key", Topic: "good"})
+		g.idle(time.Second)
+		g.relay.queue = queue{} // as after a restart
+		g.put(Message{ID: "cancelled", Topic: "good", Key: "7"})
+		g.idle(time.Second)
+		require.Equal(g, []string{"other key", "also no key"}, g.sent)
+
+		g.failBad(nil, 0)
+		_, err := g.Retry(g.Context(), "created")
+		require.NoError(g, err)
+		g.await(5)
+		require.Equal(g, []string{"created", "paid", "cancelled"}, g.sent[2:])
+	})
+}
+
+func TestAMessageThatIsSetAsideAfterTheSnapshotIsNotOvertaken(t *testing.T) {
+	g := sqliteRig(t)
+	g.put(Message{ID: "first", Topic: "t"}, Message{ID: "created", Topic: "t", Key: "7"}, Message{ID: "cancelled", Topic: "t", Key: "7"})
+	g.relay.batchSize = 1
+	g.await(1)
+	g.exec(g.pool.DB, "UPDATE qiao_outbox SET set_aside = 1 WHERE message_id = 'created'")
+	g.idle(time.Second)
+	require.Equal(t, []string{"first"}, g.sent)
+}
+
 func TestAKeyKeepsItsOrderAcrossTopics(t *testing.T) {
 	g := sqliteRig(t)
 	g.failBad(errBroker, 0)

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"flag"
+	"fmt"
 	"maps"
 	"runtime"
 	"slices"
@@ -50,6 +51,10 @@ var obstacles = map[string]func(g *rig, n int){
 	"set aside": func(g *rig, n int) {
 		g.fill(n, func(int) Message { return Message{Topic: "t"} })
 		g.exec(g.pool.DB, "UPDATE qiao_outbox SET set_aside = 1")
+	},
+	"a held key": func(g *rig, n int) {
+		g.fill(n, func(i int) Message { return Message{ID: fmt.Sprint(i), Topic: "t", Key: "held"} })
+		g.exec(g.pool.DB, "UPDATE qiao_outbox SET set_aside = 1 WHERE message_id = '0'")
 	},
 	"a failing topic": func(g *rig, n int) {
 		g.failBad(errBroker, 0)

@@ -155,8 +155,8 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 	}
 }
 
-// A message that the broker does not accept blocks the later messages with its key, until it is set aside for an
-// operator.
+// A message that the broker does not accept is set aside. It blocks the later messages with its key, until an operator
+// retries or discards it.
 func TestPoisonIsSetAside(t *testing.T) {
 	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	put := func(id, key string) {
@@ -175,15 +175,15 @@ func TestPoisonIsSetAside(t *testing.T) {
 		}
 		return nil
 	})
-	assert.Equal(t, "after huge", next(t, sent).ID)
 	// A failure of the message "odd" counts as an attempt only if other messages are being sent.
-	for odd := ""; odd != "after odd"; odd = next(t, sent).ID {
+	var aside []outbox.Aside
+	for len(aside) < 2 {
 		put("other", "")
+		require.Equal(t, "other", next(t, sent).ID)
+		var err error
+		aside, err = p.out.SetAside(t.Context(), 10)
+		require.NoError(t, err)
 	}
-	assert.Equal(t, "other", next(t, sent).ID, "the last of them, so that the odd one is alone when it is sent again")
-	aside, err := p.out.SetAside(t.Context(), 10)
-	require.NoError(t, err)
-	require.Len(t, aside, 2)
 	assert.Equal(t, "huge", aside[0].ID)
 	assert.Contains(t, aside[0].LastError, "too large")
 	assert.Equal(t, "odd", aside[1].ID)
@@ -193,6 +193,7 @@ func TestPoisonIsSetAside(t *testing.T) {
 	n, err := p.out.Discard(t.Context(), "huge", "after odd")
 	require.NoError(t, err)
 	assert.EqualValues(t, 1, n, "only what was set aside")
+	assert.Equal(t, "after huge", next(t, sent).ID)
 	n, err = p.out.Retry(t.Context(), "odd")
 	require.NoError(t, err)
 	assert.EqualValues(t, 1, n)

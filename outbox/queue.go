@@ -14,8 +14,8 @@ import (
 // application's Send function.
 //
 // A message must wait until its global transaction has ended, and until all earlier
-// messages with its key are done. A message is set aside if the relay has given up
-// on it; its row then stays in the table.
+// messages with its key are sent. A message is set aside if the relay has given up
+// on it; its row then stays in the table, and holds up its key.
 //
 // Failing messages must not block the others. A message is suspect if it has failed
 // itself, or if failures have made its topic suspect. Ordinary batches pass over
@@ -27,7 +27,8 @@ type entry struct {
 	// id is the row ID, and size is the length of the body in bytes.
 	id, size        int64
 	key, topic, xid string
-	done            bool // sent or set aside
+	done            bool // sent, or set aside without a key
+	aside           bool // set aside
 	// prev and next link the entries that have the same key and are not done, in sending order.
 	prev, next *entry
 }
@@ -42,12 +43,12 @@ type queue struct {
 	remaining      int             // the number of entries that are not done
 	unfinishedXIDs map[string]bool // XIDs of the global transactions that have not ended
 	partial        bool            // true if the table may have more messages than entries
-	asideRows      int             // about how many set-aside rows the snapshot query has to skip
+	asideRows      int             // about how many set-aside rows without a key the snapshot query has to skip
 	maxRowID       int64           // the table's highest row ID just before the snapshot
 	takenAt        time.Time
 
-	// scanPos is the index at which nextBatch continues its scan. Each entry before scanPos is done, or waits for its
-	// global transaction or for an earlier message with its key, or is in suspects.
+	// scanPos is the index at which nextBatch continues its scan. Each entry before scanPos is done or held, or waits
+	// for an earlier message with its key, or is in suspects.
 	scanPos int
 	// suspects holds, by topic, the suspect messages that the scan has passed over.
 	suspects map[string]*suspectMessages
@@ -93,8 +94,11 @@ func (b *batchBuilder) add(e *entry) bool {
 	return true
 }
 
+// isHeld reports whether e waits for the end of its global transaction, or for an operator.
+func (q *queue) isHeld(e *entry) bool { return e.aside || q.unfinishedXIDs[e.xid] }
+
 // nextBatch returns up to batchSize messages that are ready to be sent and are not suspect, in ID order. A message is
-// ready if its global transaction has ended, and every earlier message with its key is done or is in the same batch.
+// ready if it is not held, and every earlier message with its key is done or is in the same batch.
 //
 // Until it has found the first message, nextBatch advances scanPos past the entries that it cannot use, and records the
 // suspect entries in q.suspects.
@@ -105,7 +109,7 @@ func (q *queue) nextBatch(batchSize int, f *failureTracker) []*entry {
 	for i := q.scanPos; i < min(len(q.entries), q.scanPos+maxScanPerMessage*batchSize) && !b.full; i++ {
 		e := &q.entries[i]
 		nextInKey := e.prev == nil || e.prev == lastOfKey[e.key]
-		ready := !e.done && !q.unfinishedXIDs[e.xid] && nextInKey
+		ready := !e.done && !q.isHeld(e) && nextInKey
 		switch {
 		case ready && !f.isSuspect(e):
 			b.add(e)
@@ -128,7 +132,7 @@ func (q *queue) batchFrom(suspects *suspectMessages, end attemptSource, batchSiz
 	}
 	for _, first := range firsts {
 		for e := first; e != nil; e = e.next {
-			if !f.isUntried(e) || q.unfinishedXIDs[e.xid] {
+			if !f.isUntried(e) || q.isHeld(e) {
 				break
 			}
 			if e.topic != first.topic && f.isSuspect(e) { // the key continues in another failing topic
@@ -146,11 +150,11 @@ func (q *queue) batchFrom(suspects *suspectMessages, end attemptSource, batchSiz
 	return b.entries
 }
 
-// addSuspect adds e to q.suspects if the scan has already passed e, and e waits neither for its global transaction nor
+// addSuspect adds e to q.suspects if the scan has already passed e, and e is neither held nor waits
 // for an earlier message. It is called whenever this may have become true, and after each failure of e.
 func (q *queue) addSuspect(e *entry, f *failureTracker) {
 	notScannedYet := q.scanPos < len(q.entries) && e.id >= q.entries[q.scanPos].id
-	if notScannedYet || e.done || e.prev != nil || q.unfinishedXIDs[e.xid] {
+	if notScannedYet || e.done || e.prev != nil || q.isHeld(e) {
 		return
 	}
 	if q.suspects[e.topic] == nil {

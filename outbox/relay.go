@@ -17,7 +17,7 @@ import (
 
 // ErrRefused means that the broker will never accept a message, for example because
 // it is too large. If the error of Send wraps it, the message is set aside at once:
-// it stays in the table as a dead letter, and is not retried.
+// it stays in the table as a dead letter, and holds up the later messages with its key.
 var ErrRefused = errors.New("the broker refuses the message")
 
 // RelayConfig configures how a [Relay] sends messages.

@@ -23,7 +23,7 @@ import (
 // message that fails alone becomes suspect, and so does its topic. Suspect messages
 // are kept out of ordinary batches, and are tried singly with a backoff. A message
 // that keeps failing while others succeed is set aside: it stays in the table for an
-// operator.
+// operator, and later messages with its key wait.
 
 const (
 	// databaseTimeout is the timeout for the statements before a call of Send, and separately for the statements after it.
@@ -237,7 +237,10 @@ func (r *Relay) handleMessageFailure(ctx context.Context, m Message, batch []*en
 	}
 	r.cfg.Logger.ErrorContext(ctx, "a message of the outbox is set aside: somebody has to look at it", details...)
 	r.failures.forget(batch[0])
-	r.queue.remove(batch, &r.failures)
+	batch[0].aside = true
+	if batch[0].key == "" { // it holds up nothing, so later snapshots skip it
+		r.queue.remove(batch, &r.failures)
+	}
 	r.endFailureLog(ctx, id)
 	return nil
 }

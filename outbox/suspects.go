@@ -23,7 +23,9 @@ type suspectMessages struct {
 }
 
 // isUntried reports whether e is still waiting and has not failed, so that it still belongs in suspectMessages.untried.
-func (f *failureTracker) isUntried(e *entry) bool { return !e.done && f.messages[e.id] == nil }
+func (f *failureTracker) isUntried(e *entry) bool {
+	return !e.done && !e.aside && f.messages[e.id] == nil
+}
 
 // add adds a message to untried, or to retries if it has failed. It is called again after each failure.
 func (p *suspectMessages) add(e *entry, f *failureTracker) {

@@ -48,17 +48,16 @@ func (o testedOutbox) Unsent(ctx context.Context, address string) (n int, err er
 	return n, err
 }
 
-// oldestEntries returns the oldest messages that are not set aside, up to limit. It
+// oldestEntries returns the oldest messages, up to limit. It skips a set-aside message without a key, which holds up nothing. It
 // uses a single statement so that it sees a consistent state. The result therefore
 // never lacks a message that must be sent before one of its messages.
 func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry, err error) {
-	// The CASE expression means "set_aside = 0". For that simple condition, PostgreSQL without statistics expects few
-	// rows, and chooses to sort the whole table.
-	const query = "SELECT id, ordering_key, topic, xid, LENGTH(body) FROM qiao_outbox " +
-		"WHERE CASE set_aside WHEN 0 THEN 0 END IS NOT NULL ORDER BY id LIMIT ?"
+	// Without the CASE expression, PostgreSQL without statistics expects few rows, and chooses to sort the whole table.
+	const query = "SELECT id, ordering_key, topic, xid, LENGTH(body), set_aside <> 0 FROM qiao_outbox " +
+		"WHERE CASE WHEN set_aside = 0 OR LENGTH(ordering_key) > 0 THEN 0 END IS NOT NULL ORDER BY id LIMIT ?"
 	var e entry
 	err = o.pool.ForEachRow(ctx, query, []any{limit}, func(rows *sql.Rows) error {
-		err := rows.Scan(&e.id, &e.key, &e.topic, &e.xid, &e.size)
+		err := rows.Scan(&e.id, &e.key, &e.topic, &e.xid, &e.size, &e.aside)
 		entries = append(entries, e)
 		return err
 	})
@@ -68,9 +67,10 @@ func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry,
 	return entries, nil
 }
 
-// countAside counts the set-aside messages whose row IDs are at most last.
+// countAside counts the set-aside messages without a key whose row IDs are at most last.
 func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) {
-	const query = "SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?" // a range makes PostgreSQL use the index
+	const query = "SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND LENGTH(ordering_key) = 0 " +
+		"AND id BETWEEN 0 AND ?" // a range makes PostgreSQL use the index
 	if err := o.pool.ScanRow(ctx, query, []any{last}, &n); err != nil {
 		return 0, fmt.Errorf("count the messages that were set aside: %w", err)
 	}
@@ -111,7 +111,7 @@ func (o *Outbox) whereIDs(ids []int64) (condition string, args []any) {
 //
 // A message is omitted if it was rolled back, sent or set aside after the snapshot, or if a proxy served the snapshot
 // from a lagging replica. A lagging replica may also have lacked undo records, so readMessages checks for undo records
-// again, on the primary.
+// again, on the primary. The messages that follow an omitted message under its key are omitted too.
 //
 // If a message cannot be decoded, readMessages returns only that message, with errUnreadable.
 func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []Message, found []*entry, err error) {
@@ -119,6 +119,7 @@ func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []M
 		Message
 		err error
 	}
+	heldKeys := map[string]bool{}
 	for chunk := range slices.Chunk(batch, maxPerStatement) {
 		var ids []int64
 		var xids []string
@@ -151,7 +152,8 @@ func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []M
 
 		for _, e := range chunk {
 			r, ok := rowsByID[e.id]
-			if !ok {
+			if !ok || heldKeys[e.key] {
+				heldKeys[e.key] = e.key != ""
 				continue
 			}
 			if r.XID != e.xid || r.Key != e.key { // a new message has reused the row ID; an empty result makes the caller take a new snapshot
