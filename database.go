@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sourceinfo"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
@@ -44,25 +45,35 @@ type DBConfig = datasource.Config
 type database struct {
 	// pool is a weak pointer, so that the pool can be freed if the application closes it. An open pool is kept alive by
 	// its own goroutine.
-	pool    weak.Pointer[sql.DB]
-	mode    datasource.Mode
-	dialect ownsql.Dialect
+	pool weak.Pointer[sql.DB]
+	mode datasource.Mode
 }
 
-// dialectOf returns the dialect of a database that the App has opened.
-func (a *App) dialectOf(db *sql.DB) (ownsql.Dialect, error) {
+// dialectOf returns the dialect of a data source of the App's client, such as a result of OpenDB or a native pgx pool.
+func (a *App) dialectOf(ctx context.Context, db *sql.DB) (ownsql.Dialect, error) {
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.closed {
+	closed := a.closed
+	a.mu.Unlock()
+	if closed {
 		return 0, client.ErrClosed
 	}
-	for _, d := range a.databases {
-		if db != nil && d.pool.Value() == db {
-			return d.dialect, nil
-		}
+	if db == nil {
+		return 0, errForeignDatabase
 	}
-	return 0, errors.New("this App has not opened the database: use its OpenDB instead of sql.Open")
+	switch dialect, err := sourceinfo.DialectOf(ctx, db, a.client.RM()); {
+	case err != nil:
+		return 0, err
+	case dialect == schema.MySQL:
+		return ownsql.MySQL, nil
+	case dialect == schema.PostgreSQL:
+		return ownsql.PostgreSQL, nil
+	case dialect == schema.SQLite:
+		return ownsql.SQLite, nil
+	}
+	return 0, errForeignDatabase
 }
+
+var errForeignDatabase = errors.New("this App has not opened the database: use its OpenDB instead of sql.Open")
 
 // OpenDB replaces [sql.Open]. A statement on the returned database joins the global transaction of its context, and is
 // undone if that transaction rolls back. ORMs can use the database like any other.
@@ -106,8 +117,7 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 		return nil, errors.Join(client.ErrClosed, db.Close())
 	}
 	a.databases = slices.DeleteFunc(a.databases, func(d database) bool { return d.pool.Value() == nil })
-	dialects := map[schema.Dialect]ownsql.Dialect{schema.MySQL: ownsql.MySQL, schema.PostgreSQL: ownsql.PostgreSQL, schema.SQLite: ownsql.SQLite}
-	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode, dialect: dialects[cfg.Dialect]})
+	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode})
 	return db, nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/datasource"
+	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
@@ -26,11 +27,15 @@ func discard(context.Context, []outbox.Message) error { return nil }
 
 // useEveryMode places an order that has a row, a TCC action and a message, which starts a saga. It creates only its own table.
 func useEveryMode(t *testing.T, cfg qiao.DBConfig) {
-	ctx := t.Context()
 	q := connect(t, qiao.Config{Addresses: []string{servertest.Start(t)}})
-	db, err := q.OpenDBWith(ctx, cfg)
+	db, err := q.OpenDBWith(t.Context(), cfg)
 	require.NoError(t, err)
-	_, err = db.Exec("CREATE TABLE orders (id INT PRIMARY KEY)")
+	useEveryModeIn(t, q, db)
+}
+
+func useEveryModeIn(t *testing.T, q *qiao.App, db *sql.DB) {
+	ctx := t.Context()
+	_, err := db.Exec("CREATE TABLE orders (id INT PRIMARY KEY)")
 	require.NoError(t, err)
 
 	events := make(chan string, 10)
@@ -55,11 +60,14 @@ func useEveryMode(t *testing.T, cfg qiao.DBConfig) {
 		return err
 	})
 	require.NoError(t, err)
+	once, err := qiao.SetupOnce[int](ctx, q, db, "order")
+	require.NoError(t, err)
 
-	require.NoError(t, q.Run(ctx, "order", func(ctx context.Context) error {
+	_, err = once.Run(ctx, "order-1", func(ctx context.Context) (int, error) {
 		_, err := db.ExecContext(ctx, "INSERT INTO orders VALUES (1)")
-		return errors.Join(err, grant.Try(ctx, 5), out.Put(ctx, db, outbox.Message{Topic: "orders", Key: "order-1", Due: time.Now()}))
-	}))
+		return 1, errors.Join(err, grant.Try(ctx, 5), out.Put(ctx, db, outbox.Message{Topic: "orders", Key: "order-1", Due: time.Now()}))
+	})
+	require.NoError(t, err)
 	assert.ElementsMatch(t, []string{"confirmed", "shipped order-1"}, []string{<-events, <-events})
 	applied, err := inbox.Apply(ctx, "m1", func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, "INSERT INTO orders VALUES (2)")
@@ -78,6 +86,20 @@ func TestEveryModeStartsWithOneCall(t *testing.T) {
 	t.Run("XA", func(t *testing.T) {
 		useEveryMode(t, qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
 	})
+}
+
+func TestEveryModeStartsOnANativePgxPool(t *testing.T) {
+	dsn := testenv.PostgreSQL(t)
+	plain, err := sql.Open("pgx", dsn)
+	require.NoError(t, err)
+	defer plain.Close()
+	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.PostgreSQL))
+
+	q := connect(t, qiao.Config{Addresses: []string{servertest.Start(t)}})
+	pool, err := qiaopgx.Open(t.Context(), q.Client().RM(), qiao.DBConfig{DSN: dsn})
+	require.NoError(t, err)
+	defer pool.Close()
+	useEveryModeIn(t, q, pool.DB())
 }
 
 func TestAnInboxDoesNotBlockARollback(t *testing.T) {
@@ -118,7 +140,15 @@ func TestSetupNeedsNoCoordinatorButTheAppsOwnDatabase(t *testing.T) {
 	for _, err := range setUp(plain) {
 		assert.ErrorContains(t, err, "use its OpenDB")
 	}
-	assert.NoError(t, errors.Join(setUp(openOrders(t, q, "sqlite", dsn))...))
+	other := connect(t, qiao.Config{Addresses: []string{testenv.FreeAddress(t)}})
+	for _, err := range setUp(openOrders(t, other, "sqlite", dsn)) {
+		assert.ErrorContains(t, err, "use its OpenDB")
+	}
+	own, err := datasource.Open(t.Context(), q.Client().RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
+	require.NoError(t, err)
+	defer own.Close()
+	assert.NoError(t, errors.Join(setUp(own)...))
+	assert.NoError(t, q.Close(t.Context()))
 }
 
 // Two replicas on one machine must not fence each other off, and Close must let a running step finish its transaction.

@@ -15,7 +15,7 @@ import (
 // qiao and its SQL parser. No other type implements it.
 type App = host.App
 
-// Setup returns the outbox of db, which must come from app.OpenDB. It creates the outbox's tables if they are missing, and
+// Setup returns the outbox of db, which must be a database of app. It creates the outbox's tables if they are missing, and
 // runs a relay until the App is closed. The relay passes committed messages to send; see [RelayConfig.Send].
 func Setup(ctx context.Context, app App, db *sql.DB, send func(ctx context.Context, messages []Message) error) (*Outbox, error) {
 	return SetupWith(ctx, app, db, RelayConfig{Send: send})
@@ -24,7 +24,7 @@ func Setup(ctx context.Context, app App, db *sql.DB, send func(ctx context.Conte
 // SetupWith is like [Setup], with further settings. Logger defaults to the App's logger.
 func SetupWith(ctx context.Context, app App, db *sql.DB, cfg RelayConfig) (*Outbox, error) {
 	h := host.Of(app)
-	dialect, err := h.Dialect(db)
+	dialect, err := h.Dialect(ctx, db)
 	if err != nil {
 		return nil, fmt.Errorf("outbox: %w", err)
 	}
@@ -53,7 +53,7 @@ func SetupWith(ctx context.Context, app App, db *sql.DB, cfg RelayConfig) (*Outb
 	return out, nil
 }
 
-// SetupInbox returns the inbox of the named consumer in db, which must come from app.OpenDB. It creates the inbox's table
+// SetupInbox returns the inbox of the named consumer in db, which must be a database of app. It creates the inbox's table
 // if that is missing. Until the App is closed, it deletes records that are older than keep, which must be longer than the
 // broker's retention time.
 //
@@ -63,7 +63,7 @@ func SetupInbox(ctx context.Context, app App, db *sql.DB, consumer string, keep 
 		return nil, fmt.Errorf("inbox: keep is %v: pass a time that is longer than the broker keeps its messages", keep)
 	}
 	h := host.Of(app)
-	dialect, err := h.Dialect(db)
+	dialect, err := h.Dialect(ctx, db)
 	if err != nil {
 		return nil, fmt.Errorf("inbox: %w", err)
 	}

@@ -34,7 +34,7 @@ type SetupConfig struct {
 	Prepare func(*Engine) error
 }
 
-// Setup returns a running Engine for the given sagas in code. Its log is in db, which must come from app.OpenDB, and each
+// Setup returns a running Engine for the given sagas in code. Its log is in db, which must be a database of app, and each
 // saga is a global transaction of the App's coordinator.
 //
 // Setup creates the log's tables if they are missing, and continues the sagas that a crash has interrupted. So call it once
@@ -90,7 +90,7 @@ func SetupWith(ctx context.Context, app App, db *sql.DB, cfg SetupConfig, flows 
 
 // openLog opens the log in db, and creates its tables if they are missing.
 func openLog(ctx context.Context, h *host.Host, db *sql.DB, node string) (*sagalog.SQL, error) {
-	dialect, err := h.Dialect(db)
+	dialect, err := h.Dialect(ctx, db)
 	if err != nil {
 		return nil, fmt.Errorf("saga: %w", err)
 	}

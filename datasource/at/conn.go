@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sourceinfo"
 )
 
 // conn is the driver.Conn that the application's database/sql pool holds. It passes statements that need AT's
@@ -175,6 +176,7 @@ func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 func (c *conn) Close() error { return c.exec.Close(c.inner.Close) }
 
 func (c *conn) Ping(ctx context.Context) error {
+	sourceinfo.Answer(ctx, c.inner.res.cfg.Coordinator, c.inner.res.cfg.Dialect)
 	if err := c.inner.attach(ctx); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sourceinfo"
 )
 
 // conn is a connection in the application's pool. It wraps a database session, and turns the local transactions and
@@ -374,6 +375,7 @@ func (c *conn) Close() error {
 
 // Ping checks that the database is reachable, if the driver supports that.
 func (c *conn) Ping(ctx context.Context) error {
+	sourceinfo.Answer(ctx, c.res.cfg.Coordinator, c.res.cfg.Dialect)
 	if p, ok := c.inner.(driver.Pinger); ok {
 		return c.callDriver(ctx, func() error { return p.Ping(ctx) })
 	}

@@ -39,8 +39,8 @@ type Host struct {
 	Sagas rm.Coordinator
 	// Ended is tm.Manager.Ended.
 	Ended func(ctx context.Context, xid string) (bool, error)
-	// Dialect returns the dialect of a database, or an error if the App has not opened it.
-	Dialect func(*sql.DB) (ownsql.Dialect, error)
+	// Dialect returns the dialect of a database, or an error if it is not a data source of the App's client.
+	Dialect func(context.Context, *sql.DB) (ownsql.Dialect, error)
 
 	// closeMu makes a second Close wait for the first.
 	closeMu sync.Mutex

@@ -41,7 +41,7 @@ type tableOf struct{ db *sql.DB }
 // Open creates the table if it is missing, and deletes expired keys until h is closed.
 func Open(ctx context.Context, h *host.Host, db *sql.DB) (*Table, error) {
 	return host.Shared(h, tableOf{db}, func() (*Table, error) {
-		dialect, err := h.Dialect(db)
+		dialect, err := h.Dialect(ctx, db)
 		if err != nil {
 			return nil, err
 		}

@@ -14,7 +14,7 @@ import (
 type App = host.App
 
 // Setup registers a TCC action whose functions work in db, behind the fence that [Open] returns. Call it when the process
-// starts, even in replicas that never call the action's Try. db must come from app.OpenDB.
+// starts, even in replicas that never call the action's Try. db must be a database of app.
 func Setup[T any](ctx context.Context, app App, db *sql.DB, a Action[T]) (*tcc.Handle[T], error) {
 	f, err := Open(ctx, app, db)
 	if err != nil {
@@ -26,7 +26,7 @@ func Setup[T any](ctx context.Context, app App, db *sql.DB, a Action[T]) (*tcc.H
 // fenceOf is the key under which an App shares the Fence of a database.
 type fenceOf struct{ db *sql.DB }
 
-// Open returns the fence of db, which must come from app.OpenDB. It creates the table tcc_fence_log if that is missing.
+// Open returns the fence of db, which must be a database of app. It creates the table tcc_fence_log if that is missing.
 // Until the App is closed, a [Cleaner] with the default settings deletes old records.
 func Open(ctx context.Context, app App, db *sql.DB) (*Fence, error) {
 	h := host.Of(app)
@@ -38,7 +38,7 @@ func Open(ctx context.Context, app App, db *sql.DB) (*Fence, error) {
 }
 
 func open(ctx context.Context, h *host.Host, db *sql.DB) (*Fence, error) {
-	dialect, err := h.Dialect(db)
+	dialect, err := h.Dialect(ctx, db)
 	if err != nil {
 		return nil, err
 	}
