@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao"
-	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/tm"
@@ -99,8 +98,8 @@ func TestWarningsPointToTheirEntries(t *testing.T) {
 	withoutMiddleware := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer withoutMiddleware.Close()
 	web := &http.Client{Transport: q.Transport(withoutMiddleware.Client().Transport)}
-	post := func(ctx context.Context) error {
-		request, err := http.NewRequestWithContext(ctx, "POST", withoutMiddleware.URL, nil)
+	send := func(ctx context.Context, method string) error {
+		request, err := http.NewRequestWithContext(ctx, method, withoutMiddleware.URL, nil)
 		require.NoError(t, err)
 		response, err := web.Do(request)
 		if err != nil {
@@ -111,9 +110,9 @@ func TestWarningsPointToTheirEntries(t *testing.T) {
 
 	_, err := db.Exec("INSERT INTO orders VALUES (1)")
 	require.Error(t, err)
-	require.NoError(t, q.Run(t.Context(), "order", func(context.Context) error { return post(t.Context()) }))
-	require.NoError(t, q.Run(t.Context(), "order", post))
-	require.Error(t, q.Run(t.Context(), "order", func(ctx context.Context) error { return post(carry.RequireReceipt(ctx)) }))
+	require.NoError(t, q.Run(t.Context(), "order", func(context.Context) error { return send(t.Context(), "POST") }))
+	require.NoError(t, q.Run(t.Context(), "order", func(ctx context.Context) error { return send(ctx, "GET") }))
+	require.Error(t, q.Run(t.Context(), "order", func(ctx context.Context) error { return send(ctx, "POST") }))
 
 	for _, anchor := range []string{
 		"datasourceerrlocalwrite", "setmaxopenconns", "nothing-took-part", "request-without-context", "unverified-call", "missing-receipt",

@@ -107,7 +107,8 @@ func mismatchRemedy(kind ext.HazardKind) string {
 	if kind != ext.HazardOrphan {
 		return ""
 	}
-	return "; if the service writes and answers with an error on purpose, a retry fails again: " +
+	return "; the call was repeated, for example by a proxy, or failed after it had written; " +
+		"if the service writes and answers with an error on purpose, a retry fails again: " +
 		"call it with tm.AcceptErrors(ctx) to commit that write, or return its error to roll back"
 }
 

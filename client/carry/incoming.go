@@ -79,7 +79,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 		relayed.Withdraw()
 		relayed.Path = call.Path
 		// The handler need not copy the receipt from the reply, so its absence says nothing about the called service.
-		return &Outgoing{context: func() context.Context { return handlerCtx }, call: relayed, skipWarning: true}
+		return &Outgoing{context: func() context.Context { return handlerCtx }, call: relayed, excused: true}
 	})
 	return context.WithValue(handlerCtx, filterKey{}, in), in, nil
 }

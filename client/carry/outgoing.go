@@ -29,20 +29,17 @@ import (
 // the coordinator compares them with the registered branches. A branch from a failed
 // or repeated call is in no receipt, and so is noticed.
 //
-// A service without Qiao's middleware, such as a Java service, sends no receipt. A
-// successful call to it is recorded as unverified, which means that its work is
-// accepted without a list.
-
-// ErrNoReceipt is the error of a call that succeeded without the receipt that [RequireReceipt] demands.
-var ErrNoReceipt = errors.New("the reply has no receipt, so the service may have worked outside of the transaction")
+// A Java service sends no receipt. A successful call to it is recorded as unverified,
+// which means that its work is accepted without a list. participation.go decides
+// which calls may count in that way.
 
 var errCalleeFailed = errors.New("the service failed after it had begun its reply")
 
 type requireKey struct{}
 
-// RequireReceipt returns a context in which every call in a transaction must return a receipt. A call that succeeds
-// without a receipt fails with [ErrNoReceipt]. The transaction's function or handler then fails too, even if it ignores
-// that error.
+// RequireReceipt returns a context in which every call in a transaction must return a receipt, or fail with
+// [ErrNoReceipt]. By default, a call needs no receipt if it only reads, or if a Java service could have served it. So
+// RequireReceipt is useful for calls to Go services whose coordinator also has Java clients.
 func RequireReceipt(ctx context.Context) context.Context {
 	return context.WithValue(ctx, requireKey{}, true)
 }
@@ -72,8 +69,8 @@ type Outgoing struct {
 	readOnly bool
 	// answered is true once Done or Pending has been called.
 	answered bool
-	// skipWarning suppresses the warning about a missing receipt, because it was already given or does not apply.
-	skipWarning bool
+	// excused is true if the call counts without a receipt, because it cannot have one or has passed checkParticipation.
+	excused bool
 	// cachedReply is true if the reply has the receipt of another transaction, which suggests that it comes from a
 	// cache.
 	cachedReply bool
@@ -89,7 +86,7 @@ type Outgoing struct {
 // Send begins a call, which must be made with the returned context. name identifies the called method in errors.
 // header holds the request's headers so far, and may be nil.
 func Send(ctx context.Context, name string, header map[string][]string) (context.Context, *Outgoing) {
-	o := &Outgoing{context: func() context.Context { return ctx }, name: name, receiptRequired: ctx.Value(requireKey{}) != nil}
+	o := &Outgoing{context: func() context.Context { return ctx }, name: name, receiptRequired: ctx.Value(requireKey{}) != nil, readOnly: isStandardRead(name)}
 	// Outside of a transaction, there is no receipt to collect. But a confirm, a
 	// cancel or a compensation still names the transaction for which it works.
 	if xid.FromContext(ctx) == "" {
@@ -150,11 +147,11 @@ func idempotencyKey(header map[string][]string) string {
 }
 
 // Done records the call's outcome, and returns the error for the application. That is normally err. If err is nil but
-// the reply cannot be accepted, for example because a required receipt is missing, Done returns a new error.
+// the reply cannot be accepted, for example because its receipt is missing, Done returns a new error.
 //
 // headers are the reply's headers, followed by its trailers. Done removes the receipt from them, so that the
-// application does not forward it. A success without a receipt is logged once for each call name, because the called
-// service may lack the middleware.
+// application does not forward it. After a success without a receipt, Done may ask the coordinator whether the call
+// took part in the transaction, and return [ErrNoReceipt].
 //
 // For a streamed reply, call Done when the reply begins, and again when it ends or breaks.
 func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
@@ -174,8 +171,8 @@ func (o *Outgoing) NotRun() {
 	o.noteOutcome(true /* failed */)
 }
 
-// SetTarget names the called service's address, unless the call's name includes it. If the call fails and the
-// transaction rolls back, the console shows it. Call SetTarget before Done.
+// SetTarget names the called service's address, unless the call's name includes it. The address tells services with the
+// same method apart, and the console shows it if the call fails. Call SetTarget before Done.
 func (o *Outgoing) SetTarget(address string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -198,9 +195,8 @@ func (o *Outgoing) Pending(header map[string][]string) {
 	_ = o.recordReply(nil, false /* receiptDue */, []map[string][]string{header})
 }
 
-// MayBeCached declares that the call only reads, so a cache may serve it. Call it before Replace. If the reply then has
-// the receipt of another transaction, it came from a cache and the service has not run, so [RequireReceipt] does not
-// apply.
+// MayBeCached declares that the call only reads, so a cache may serve it. Call it before Replace. The reply then needs
+// no receipt. If it has the receipt of another transaction, it came from a cache, and even [RequireReceipt] accepts it.
 func (o *Outgoing) MayBeCached() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -217,11 +213,11 @@ func (o *Outgoing) MayOutlast() {
 }
 
 // ExpectNoReceipt declares that the framework cannot deliver the reply's headers, as with a one-way call. Call it
-// before Done. A success without a receipt then causes no warning. [RequireReceipt] still applies.
+// before Done. A success then counts without a receipt. [RequireReceipt] still applies.
 func (o *Outgoing) ExpectNoReceipt() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.skipWarning = true
+	o.excused = true
 }
 
 func (o *Outgoing) isReadOnly() bool {
@@ -249,6 +245,7 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	if receipt != nil {
 		o.receipt = receipt
 		o.hiddenError = hidden
+		o.rememberRoute(*receipt)
 	}
 	if kind == receiptForeign {
 		o.cachedReply = true
@@ -270,18 +267,11 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 		o.call.AcceptWith(*o.receipt, o.unacceptedError(ctx))
 	case o.cachedReply && o.readOnly:
 		o.call.Unverified()
-	case o.receiptRequired && receiptDue:
-		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error(), Call: o.name})
-		inflight.ScopeOf(ctx).Fail(err)
-		o.call.Withdraw() // The call counts as failed.
-	case o.cachedReply:
-		o.call.Replayed() // The call may write, but its reply seems to come from a cache.
 	default:
-		o.call.Unverified()
 		if receiptDue {
-			o.warnOfNoReceipt(ctx)
+			err = o.checkMissingReceipt(ctx)
 		}
+		o.settleWithoutReceipt(ctx, err)
 	}
 	o.noteOutcome(err != nil)
 	return err
@@ -297,16 +287,54 @@ func (o *Outgoing) unacceptedError(ctx context.Context) ext.HiddenError {
 	return ext.HiddenError{Exception: o.hiddenError.Exception, Call: cmp.Or(o.hiddenError.Call, o.name)}
 }
 
-// warnOfNoReceipt warns about a success without a receipt, which may come from a handler that lacks the middleware. The
-// caller holds o.mu.
-func (o *Outgoing) warnOfNoReceipt(ctx context.Context) {
-	// A TCC try or a saga step is undone by its own cancel or compensation, so the called service need not join.
-	if o.skipWarning || o.call.BranchType != "" {
-		return
+// rememberRoute records that the call's route has given receipt r. The caller holds o.mu.
+func (o *Outgoing) rememberRoute(r ext.Receipt) {
+	history := hasGivenReceipt
+	if r.HasWork() {
+		history = hasWritten
 	}
-	o.skipWarning = true
-	o.call.NoteNoReceipt(ctx, o.name)
-	callfault.NoReceipt(ctx, o.name)
+	routeOf(o.name, o.target).remember(history)
+}
+
+// checkMissingReceipt returns an error that wraps ErrNoReceipt if the call must not count without a receipt. The caller
+// holds o.mu.
+func (o *Outgoing) checkMissingReceipt(ctx context.Context) error {
+	if o.receiptRequired {
+		return fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
+	}
+	// The end of a retry looks for cached replies itself, with an error that invites another attempt.
+	if o.excused || (o.cachedReply && o.call.Retry) {
+		return nil
+	}
+	joins := o.call.BranchType == ""
+	scope := inflight.ScopeOf(ctx)
+	if checksAreOff := scope.UsesReceipts() && !scope.Checked(); !checksAreOff {
+		needed := neededEvidence(routeOf(o.name, o.target).history(), o.readOnly, joins)
+		if err := checkParticipation(ctx, o.call.Call, needed); err != nil {
+			return fmt.Errorf("%s: %w", o.name, err)
+		}
+	}
+	o.excused = true
+	if joins && !o.cachedReply { // The reply may be Java's, but it may also come from a handler without the middleware.
+		o.call.NoteNoReceipt(ctx, o.name)
+		callfault.NoReceipt(ctx, o.name)
+	}
+	return nil
+}
+
+// settleWithoutReceipt records a reply that reports a success but has no receipt. refusal is the result of
+// checkMissingReceipt. The caller holds o.mu.
+func (o *Outgoing) settleWithoutReceipt(ctx context.Context, refusal error) {
+	switch {
+	case refusal != nil:
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: refusal.Error(), Call: o.name})
+		inflight.ScopeOf(ctx).Fail(refusal)
+		o.call.Withdraw() // The call counts as failed.
+	case o.cachedReply:
+		o.call.Replayed() // The call may write, but its reply seems to come from a cache.
+	default:
+		o.call.Unverified()
+	}
 }
 
 // fail records that the call has failed, so that its work is left out of this

@@ -25,6 +25,7 @@ package grpc
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,6 +33,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/callfault"
@@ -156,6 +160,9 @@ func startOutgoingCall(ctx context.Context, conn *gogrpc.ClientConn, method stri
 	if conn != nil { // Some frameworks call interceptors without a connection.
 		call.SetTarget(conn.Target())
 	}
+	if hasNoSideEffects(method) {
+		call.MayBeCached()
+	}
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
 	if md == nil {
 		md = make(metadata.MD, 3)
@@ -164,6 +171,18 @@ func startOutgoingCall(ctx context.Context, conn *gogrpc.ClientConn, method stri
 		md.Set(pair[0], pair[1])
 	}
 	return metadata.NewOutgoingContext(ctx, md), call
+}
+
+// hasNoSideEffects reports whether a method, such as "/shop.Stock/Count", is declared with the option
+// idempotency_level = NO_SIDE_EFFECTS.
+func hasNoSideEffects(method string) bool {
+	name := strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", ".")
+	descriptor, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	if err != nil {
+		return false
+	}
+	options, _ := descriptor.Options().(*descriptorpb.MethodOptions)
+	return options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
 // joinIncomingCall joins the transaction in the call's metadata, and returns the handler's context. Its error is a gRPC status.

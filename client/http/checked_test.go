@@ -35,6 +35,7 @@ import (
 // ledger is a test application with a single operation, which adds an entry.
 type ledger struct {
 	app     *client.Client
+	address string // the coordinator's address
 	db      *sql.DB
 	add     carrytest.Func
 	entries func() int64
@@ -73,7 +74,8 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
 	}
 	var err error
-	settings.Addresses = []string{servertest.Start(t)}
+	l.address = servertest.Start(t)
+	settings.Addresses = []string{l.address}
 	settings.ApplicationID = "ledger"
 	settings.Logger = slog.New(slog.NewTextHandler(l, nil))
 	l.app, err = client.Open(t.Context(), settings)
@@ -92,7 +94,7 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 	}
 	plain, err := sql.Open(cfg.Driver, cfg.DSN)
 	require.NoError(t, err)
-	_, err = plain.Exec("CREATE TABLE entry (id BIGINT NOT NULL PRIMARY KEY)")
+	_, err = plain.Exec("CREATE TABLE entry (id BIGINT NOT NULL PRIMARY KEY, state VARCHAR(10))")
 	require.NoError(t, err)
 	if mode == "AT" {
 		require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.SQLite))
@@ -102,7 +104,7 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 	t.Cleanup(func() { assert.NoError(t, errors.Join(db.Close(), plain.Close())) })
 	l.db = db
 	l.add = func(ctx context.Context) error {
-		_, err := db.ExecContext(ctx, "INSERT INTO entry VALUES (?)", n.Add(1))
+		_, err := db.ExecContext(ctx, "INSERT INTO entry (id) VALUES (?)", n.Add(1))
 		return err
 	}
 	l.entries = func() (count int64) {

@@ -33,16 +33,16 @@ import (
 // http.DefaultTransport.
 //
 // The called service's work is accepted as part of the transaction if the response's status is below 400, and reading
-// its body does not fail.
+// its body does not fail. A request that may write fails with [carry.ErrNoReceipt] if nothing shows that it took part in
+// the transaction. So call a third party with the context of tm.Suspend.
 //
 // When an http.Client follows a redirect, the transaction is sent to the new host too. Set CheckRedirect if a redirect
 // could lead to a host that must not take part.
 type Transport struct {
 	// Base sends the requests. Nil means http.DefaultTransport.
 	Base nethttp.RoundTripper
-	// RequireReceipt makes a call fail if its response has no receipt, the header
-	// that lists the called service's work. It applies [carry.RequireReceipt] to
-	// every request. Set it if all called services use Qiao's middleware.
+	// RequireReceipt applies [carry.RequireReceipt] to every request. Set it if all called services use Qiao's
+	// middleware, while the coordinator also has Java clients.
 	RequireReceipt bool
 }
 
@@ -62,7 +62,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		name += " " + r.URL.Host + r.URL.Path
 	}
 	callCtx, call := carry.Send(ctx, name, r.Header)
-	if httpreply.IsSafe(r.Method) {
+	if httpreply.IsSafe(r.Method) && !continuesWrite(r) {
 		call.MayBeCached()
 	}
 	r = r.Clone(callCtx) // A RoundTripper must not modify its request.

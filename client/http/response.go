@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/internal/httpreply"
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
@@ -36,10 +38,12 @@ func recordResponse(r *nethttp.Request, call *carry.Outgoing, response *nethttp.
 		_ = call.Done(inflight.Answer{Err: callErr}, response.Header)
 	case callErr != nil:
 		_ = call.Done(callErr, response.Header)
-	case status == nethttp.StatusMovedPermanently, status == nethttp.StatusTemporaryRedirect,
-		status == nethttp.StatusPermanentRedirect, status == nethttp.StatusSwitchingProtocols:
+	case isRedirect(response), status == nethttp.StatusSwitchingProtocols:
 		// Do not expect a receipt. Routers redirect before any middleware runs, and a hijacked connection has no place
 		// for a receipt.
+		if response.Header[carry.KeyReceipt] == nil && (!httpreply.IsSafe(r.Method) || continuesWrite(r)) {
+			markUnservedWrite(response, r)
+		}
 		call.Pending(response.Header)
 		return nil
 	case strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc"):
@@ -54,6 +58,32 @@ func recordResponse(r *nethttp.Request, call *carry.Outgoing, response *nethttp.
 		response.Body = &trackedBody{ReadCloser: response.Body, request: r, response: response, call: call}
 	}
 	return nil
+}
+
+// isRedirect reports whether an http.Client would follow the response.
+func isRedirect(response *nethttp.Response) bool {
+	switch response.StatusCode {
+	case nethttp.StatusFound, nethttp.StatusSeeOther:
+		return response.Header.Get("Location") != ""
+	case nethttp.StatusMovedPermanently, nethttp.StatusTemporaryRedirect, nethttp.StatusPermanentRedirect:
+		return true
+	}
+	return false
+}
+
+// unservedWriteKey is the context key that markUnservedWrite sets.
+type unservedWriteKey struct{}
+
+// markUnservedWrite records in a redirect without a receipt that its request r may write. An http.Client may follow it
+// with a GET, for example to a maintenance page, and that GET must not pass as a read.
+func markUnservedWrite(redirect *nethttp.Response, r *nethttp.Request) {
+	r = cmp.Or(redirect.Request, r)
+	redirect.Request = r.WithContext(context.WithValue(r.Context(), unservedWriteKey{}, true))
+}
+
+// continuesWrite reports whether r follows a redirect that markUnservedWrite has marked.
+func continuesWrite(r *nethttp.Request) bool {
+	return r.Response != nil && r.Response.Request != nil && r.Response.Request.Context().Value(unservedWriteKey{}) != nil
 }
 
 // isStillWorking reports whether the response indicates that the service is still working.

@@ -154,9 +154,9 @@ func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 	nothing := func(context.Context) error { return nil }
 	read := put(ours, listen(t, joined(handle(nothing, "ok"))))
 	cached := get(keyed, listen(t, caching(joined(handle(nothing, "ok")))))
-	thirdParty := put(keyed, listen(t, handle(nothing, "ok")))
+	java := put(keyed, listen(t, connectJava(t, l.address).writing()))
 	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 1}, conflictingOnce(func(ctx context.Context) error {
-		return errors.Join(read(ctx), cached(ctx), thirdParty(ctx), write(ctx))
+		return errors.Join(read(ctx), cached(ctx), java(ctx), write(ctx))
 	})))
 	assert.Empty(t, l.hazard.Load())
 	l.requireEntries(t, 1)

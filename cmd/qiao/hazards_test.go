@@ -169,7 +169,7 @@ func TestTheTimelineShowsACallWithoutAReceipt(t *testing.T) {
 		require.ErrorIs(t, c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 			x = xid.FromContext(ctx)
 			for i := range calls {
-				request, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprint(service.URL, "/take/", i), nil)
+				request, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(service.URL, "/take/", i), nil)
 				require.NoError(t, err)
 				answer, err := (&qiaohttp.Transport{Base: service.Client().Transport}).RoundTrip(request)
 				require.NoError(t, err)

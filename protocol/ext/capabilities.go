@@ -50,6 +50,7 @@ const (
 	CanIdentify         // The node serves Identify.
 	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`.
 	CanWarnOfWrites     // The node knows the ReportHazard kinds `lost-update` and `outside-transaction`.
+	GivesReceipts       // Each adapter of the client gives receipts, so the client cannot explain a reply without one.
 )
 
 // capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
@@ -58,7 +59,7 @@ var capabilityNames = []string{
 	"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive",
 	"", "", // Extended and Listed
 	"warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors",
-	"write-warnings",
+	"write-warnings", "receipts",
 }
 
 const (

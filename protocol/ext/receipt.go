@@ -1,6 +1,7 @@
 package ext
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,6 +40,8 @@ type Call struct {
 	// form, with one random element for each handler run. It lets the coordinator
 	// find a handler's branches if that caller gives the call up.
 	Trail string
+	// Period is the number of the initiator's last checkpoint before the call (see CallEvent), or 0.
+	Period int
 	// Checked is true if the transaction is checked, that is, if it rolls back on a
 	// problem such as an orphan instead of only reporting it.
 	Checked bool
@@ -58,6 +61,9 @@ func (c Call) String() string {
 	}
 	if c.Trail != "" {
 		text += ";trail=" + c.Trail
+	}
+	if c.Period > 0 {
+		text += ";period=" + strconv.Itoa(c.Period)
 	}
 	if c.Checked {
 		text += ";checked=1"
@@ -84,6 +90,9 @@ func ParseCall(text string) (c Call) {
 			c.Path = value
 		case name == "trail" && isPath(value):
 			c.Trail = value
+		case name == "period":
+			period, _ := parseNumber(value, 16)
+			c.Period = int(period)
 		case name == "checked":
 			c.Checked = value == "1"
 		case name == "retry":
@@ -199,6 +208,11 @@ type Receipt struct {
 	// Unverified lists the paths of calls that succeeded without a receipt. Branches below these paths are not
 	// compared.
 	Unverified []string
+}
+
+// HasWork reports whether r counts at least one branch.
+func (r Receipt) HasWork() bool {
+	return r.Folded.Count > 0 || slices.ContainsFunc(r.Scopes, func(w Work) bool { return w.Branches > 0 })
 }
 
 // Work states that the scope with the id Scope has registered at least Branches branches.

@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"context"
+
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -15,6 +17,10 @@ import (
 // is the first. The claim is stored as an XA branch without work, because every
 // store and every release can keep such a branch, and drops it at the decision.
 func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, extension ext.Claim, reply Replier) {
+	if m.ResourceID == ext.ReceiptQueryService {
+		c.runRead(func(ctx context.Context) { c.receiptQuery(ctx, from, m.XID, ext.ParseReceiptQuery(extension), reply) })
+		return
+	}
 	e := &txn.Register{
 		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: txn.ClaimPrefix + m.ResourceID, ClientID: from.ClientID,
 		RequestKey: txn.ClaimPrefix + extension.RequestKey, ApplicationData: extension.Delivery,

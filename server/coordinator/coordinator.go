@@ -90,6 +90,8 @@ type Config struct {
 	// NoteTables, if not nil, is called with each lock key from the Go SDK, before Aliases. It returns any hazards that
 	// the key reveals.
 	NoteTables func(resourceID, lockKey string, writes bool) []ext.Hazard
+	// HasClientWithoutReceipts, if not nil, reports whether a client may serve calls without giving receipts.
+	HasClientWithoutReceipts func() bool
 	// Address is the host:port at the start of every XID that this node creates.
 	Address string
 	// WorkerID, from 0 to 1023, distinguishes this node's ids from the ids of other nodes.

@@ -295,7 +295,7 @@ func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, ad
 		WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
 		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine, Recorder: s.openHistory(&opened), Hazards: s.hazards,
 		Aliases: s.peers.Aliases, RememberDatabase: s.peers.RememberDatabase, NoteTables: s.peers.NoteTables,
-		Arbiter: s.forwardToArbiter, MissesKeepAlives: s.missesKeepAlives,
+		Arbiter: s.forwardToArbiter, MissesKeepAlives: s.missesKeepAlives, HasClientWithoutReceipts: s.peers.HasClientWithoutReceipts,
 	}
 	electoral, canElect := s.store.(shared.Electoral)
 	switch {

@@ -66,6 +66,8 @@ type Registry struct {
 	// unnamed maps an application to its channels that were registered with RegisterUnnamed.
 	unnamed map[string]map[*Channel]struct{}
 	watches map[*Watch]struct{}
+	// departureWithoutReceipts is when the last resource manager without receipts closed its channel.
+	departureWithoutReceipts time.Time
 	// lastNumber is the number of the most recently opened channel.
 	lastNumber uint64
 }
@@ -303,6 +305,9 @@ func (c *Channel) Close() {
 	r := c.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if !c.closed && c.isRMWithoutReceipts() {
+		r.departureWithoutReceipts = time.Now()
+	}
 	c.leaveHost()
 	delete(r.channels, c)
 	c.closed = true

@@ -131,6 +131,22 @@ func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 	return ids
 }
 
+// HasBranchOfCall reports whether s has a branch that a call without a receipt may have registered. path is the call's
+// path, and firstPeriod the period in which it began. The branch either has no mark, or comes from a service to which
+// the called service has forwarded the call.
+func HasBranchOfCall(s *storage.State, firstPeriod int, path string) bool {
+	for period, b := range branchesWithPeriod(s) {
+		if period < firstPeriod || IsClaim(b) {
+			continue
+		}
+		mark, marked := ext.ParseMark(requestKeyOf(b))
+		if !marked || (path != "" && strings.HasPrefix(mark.Path, path)) {
+			return true
+		}
+	}
+	return false
+}
+
 // branchesWithPeriod yields each branch with the number of its period. The number never decreases, because a checkpoint whose
 // request timed out may be stored after a later checkpoint.
 func branchesWithPeriod(s *storage.State) iter.Seq2[int, *storage.Branch] {

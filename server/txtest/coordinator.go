@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,7 +25,8 @@ type Coordinator struct {
 	// Address is the coordinator's host:port, for client.Config.Addresses.
 	Address string
 
-	exclusive sync.Mutex // held by Atomic
+	exclusive sync.Mutex  // held by Atomic
+	runsFlows atomic.Bool // set by the first Atomic
 	injector  injector
 	store     watchedStore
 	inquirer  coordinator.Inquirer
@@ -47,6 +49,9 @@ func Start(t testing.TB) *Coordinator {
 			cfg.Store = c.store
 			c.inquirer = cfg.Dispatcher.(coordinator.Inquirer)
 			cfg.Dispatcher = faultyDispatcher{cfg.Dispatcher, &c.injector}
+			// Atomic reports the calls without a receipt itself, unless Flow.Skip lists them as mocks.
+			hasClient := cfg.HasClientWithoutReceipts
+			cfg.HasClientWithoutReceipts = func() bool { return c.runsFlows.Load() || hasClient() }
 			cfg.Hazards.Observe(c.injector.noteHazard)
 			cfg.PollEvery = 10 * time.Millisecond
 			cfg.Machine.RetryMillis = 5

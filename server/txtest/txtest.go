@@ -73,6 +73,7 @@ type Flow struct {
 // without its context.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
+	c.runsFlows.Store(true)
 	c.exclusive.Lock()
 	defer c.exclusive.Unlock()
 	f.Timeout = cmp.Or(f.Timeout, time.Minute)

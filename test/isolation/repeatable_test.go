@@ -182,7 +182,7 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 		server := httptest.NewServer(h)
 		t.Cleanup(server.Close)
 		return func(ctx context.Context) error {
-			request, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL, nil)
+			request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL, nil)
 			require.NoError(t, err)
 			if response, err := (&qiaohttp.Transport{Base: server.Client().Transport}).RoundTrip(request); err == nil {
 				assert.NoError(t, response.Body.Close())

@@ -96,3 +96,16 @@ func Abandoned(t *testing.T, serve func(handler Func) Func) {
 	}
 	require.Empty(t, inTime.String())
 }
+
+// BeginWithoutJava is like Begin for a checked transaction, whose coordinator knows of nothing that could explain a reply
+// without a receipt.
+func BeginWithoutJava(t *testing.T) context.Context {
+	ctx, _ := Begin(t, true /* checked */)
+	claim.Serve(t.Context(), func(_ context.Context, r claim.Request, _ string) (bool, error) {
+		if r.XID != xid.Active(ctx) || r.Service != ext.ReceiptQueryService {
+			return false, claim.ErrDecided
+		}
+		return false, nil
+	})
+	return ctx
+}

@@ -24,6 +24,9 @@ type Func func(ctx context.Context, r Request, delivery string) (first bool, err
 // ErrDecided means that the transaction accepts no more claims, because its commit or rollback has been decided.
 var ErrDecided = errors.New("it is too late for a claim")
 
+// ErrNoClient means that no client is open through which a claim could be sent.
+var ErrNoClient = errors.New("the process has no connection to the coordinator: call client.Open before it serves")
+
 var clients sync.Map // clients is the set of *Func that Serve has registered.
 
 // Serve registers f, so that First sends claims through it until ctx ends. Each client calls Serve when it is opened.
@@ -66,7 +69,7 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 		}()
 	}
 	if clientCount == 0 {
-		return false, errors.New("the process has no connection to the coordinator: call client.Open before it serves")
+		return false, ErrNoClient
 	}
 
 	// Return the first successful reply, or all errors if every client fails.

@@ -82,6 +82,7 @@ func (l *Ledger) AddCall(c *Call, header *ext.Call) {
 	c.firstPeriod = l.period
 	l.calls = append(l.calls, c)
 
+	header.Period = max(l.period, l.config.Period) // A handler has no checkpoints of its own.
 	header.Checked = l.config.Checked
 	header.Repeatable = l.config.Repeatable
 	header.Retry = l.config.Retry

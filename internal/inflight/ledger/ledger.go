@@ -169,8 +169,12 @@ func (l *Ledger) receipt(listSelf bool) ext.Receipt {
 	}
 	// If a handler may have unmarked branches that belong to none of its successful calls, it
 	// signals that by listing a path that no call has.
-	if l.config.Path != "" && (l.excusesAllPeriods() || slices.ContainsFunc(l.calls, (*Call).isExcused)) {
+	switch {
+	case l.config.Path == "":
+	case l.excusesAllPeriods():
 		r.Unverified = slices.Insert(r.Unverified, 0, unusedPath)
+	case slices.ContainsFunc(l.calls, (*Call).isExcused):
+		r.Unverified = slices.Insert(r.Unverified, 0, excusedPath)
 	}
 	return r
 }

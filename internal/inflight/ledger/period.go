@@ -38,6 +38,10 @@ const maxCheckpoints = 64
 // without exempting any marked branch.
 const unusedPath = "0."
 
+// excusedPath is like unusedPath, for unmarked branches that have registered before the reply. It excuses no later
+// period, because it does not begin with 0. Its number is beyond that of any call.
+const excusedPath = "zzzzzz."
+
 // HandOn records that the transaction was passed to another service in a way that is not recorded as a call. That
 // service may do work at any time, and the scope does not learn the outcome.
 func (l *Ledger) HandOn() { l.handedOn = true }

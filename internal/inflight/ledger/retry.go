@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"maps"
-	"slices"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -78,12 +77,8 @@ func (l *Ledger) expectsWork(request Request) bool {
 	return request.IdempotencyKey != ""
 }
 
-// hasWork reports whether the call's receipt counts at least one branch. A long
-// receipt lists only some entries, and summarizes the rest in Folded.
-func (c *Call) hasWork() bool {
-	hasBranches := func(w ext.Work) bool { return w.Branches > 0 }
-	return c.receipt.Folded.Count > 0 || slices.ContainsFunc(c.receipt.Scopes, hasBranches)
-}
+// hasWork reports whether the call's receipt counts at least one branch.
+func (c *Call) hasWork() bool { return c.receipt.HasWork() }
 
 // provesNoWork reports whether the call's receipt proves that the call did no work.
 // That is possible only under the branch type AT, because under other types writes

@@ -80,7 +80,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	s.stopOnce = sync.OnceValue(s.stop)
 	cfg := coordinator.Config{
 		Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: hazardRecorder, Aliases: registry.Aliases,
-		NoteTables: registry.NoteTables,
+		NoteTables: registry.NoteTables, HasClientWithoutReceipts: registry.HasClientWithoutReceipts,
 	}
 	if hooks.Configure != nil {
 		hooks.Configure(&cfg)
