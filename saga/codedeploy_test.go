@@ -207,7 +207,7 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 type audited struct {
 	Amount int    `json:",omitempty"`
 	Note   string `json:",omitempty"`
-	by     string
+	by     string `json:"-"`
 }
 
 func (a audited) MarshalJSON() ([]byte, error) {

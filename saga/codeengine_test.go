@@ -118,7 +118,7 @@ func TestMisuseOfCode(t *testing.T) {
 	assert.ErrorContains(t, run("no JSON", func(c *saga.Context) error {
 		_, err := saga.Step(c, "a", func(context.Context) (func(), error) { return nil, nil }, nil)
 		return err
-	}), "cannot be logged")
+	}), "cannot be stored as JSON")
 
 	f := func(*saga.Context, int) (int, error) { return 0, nil }
 	for want, flow := range map[string]saga.Registrable{

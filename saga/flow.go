@@ -54,8 +54,8 @@ type Flow[In, Out any] struct {
 // Context's methods and of this package's functions. Put everything else inside steps, including reading the clock,
 // random numbers and goroutines.
 //
-// A saga keeps the version that it started with. In, Out and the results of steps are stored as JSON, without loss of
-// precision for whole numbers.
+// A saga keeps the version that it started with. In, Out and the results of steps are stored as JSON. A value that
+// would not come back equal, such as one with an unexported field, is refused.
 func Code[In, Out any](name, version string, fn func(c *Context, in In) (Out, error)) *Flow[In, Out] {
 	return &Flow[In, Out]{name: name, version: version, fn: fn}
 }
@@ -72,7 +72,7 @@ func (f *Flow[In, Out]) program() *code.Program {
 		}
 		return code.JSON(out)
 	}
-	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Input: reflect.TypeFor[In](), Run: run,
+	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Input: reflect.TypeFor[In](), Output: reflect.TypeFor[Out](), Run: run,
 		OnUnreadSignal: f.OnUnreadSignal, HandBack: slices.Clone(f.HandBack), InheritSignals: f.InheritSignals}
 }
 

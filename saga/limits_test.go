@@ -64,7 +64,7 @@ var answers = []struct {
 	{name: "a long result", result: strings.Repeat("x", 70_000), failure: "*ResultTooLong"},
 	{name: "a result that escapes make long", result: strings.Repeat("\n", 40_000), failure: "*ResultTooLong"},
 	{name: "no number", result: math.NaN(), failure: "java.lang.RuntimeException"},
-	{name: "any characters", result: "桥 🙂 é \x00 \xff \\ \""},
+	{name: "any characters", result: "桥 🙂 é \x00 \\ \""},
 	{name: "a result that just fits", result: strings.Repeat("x", 60_000)},
 }
 

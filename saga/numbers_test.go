@@ -50,21 +50,21 @@ func TestNumbersKeepEveryDigit(t *testing.T) {
 	assert.Equal(t, long, ended.Variables["y"])
 }
 
-func TestAnIntegerInAnAnyIsAnInt64InEveryValue(t *testing.T) {
+func TestAnInt64InAnAnyComesBackInEveryValue(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
 	var seen []any
 	see := func(v any, err error) { assert.NoError(t, err); seen = append(seen, v) }
-	inner := saga.Code("inner", "1", func(_ *saga.Context, in any) (any, error) { see(in, nil); return 3, nil })
+	inner := saga.Code("inner", "1", func(_ *saga.Context, in any) (any, error) { see(in, nil); return int64(3), nil })
 	flow := saga.Code("order", "1", func(c *saga.Context, in map[string]any) (any, error) {
 		see(in["amount"], nil)
-		see(saga.Step(c, "charge", func(context.Context) (any, error) { return 3, nil },
+		see(saga.Step(c, "charge", func(context.Context) (any, error) { return int64(3), nil },
 			func(_ context.Context, v any) error { see(v, nil); return nil }))
-		see(inner.Call(c, 3))
+		see(inner.Call(c, int64(3)))
 		see(saga.Await[any](c, "paid", 0))
-		return 3, nil
+		return int64(3), nil
 	})
 	require.NoError(t, e.Register(t.Context(), inner, flow))
-	s, err := flow.Start(t.Context(), e, map[string]any{"amount": 3}, saga.StartOptions{})
+	s, err := flow.Start(t.Context(), e, map[string]any{"amount": int64(3)}, saga.StartOptions{})
 	require.NoError(t, err)
 	require.NoError(t, e.Signal(t.Context(), s.ID, "paid", 3, saga.SignalOptions{}))
 	see(s.Wait(t.Context()))

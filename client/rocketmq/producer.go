@@ -241,8 +241,8 @@ type halfMessage struct {
 	Result  *sendResult    `json:"ROCKET_SEND_RESULT,omitempty"`
 
 	// message is the message to send, and sent receives the result. Both are used only in phase one.
-	message *primitive.Message
-	sent    *primitive.SendResult
+	message *primitive.Message    `json:"-"`
+	sent    *primitive.SendResult `json:"-"`
 }
 
 // storedMessage is the part of a message that phase two needs, in the JSON format of Java's Message.

@@ -11,7 +11,7 @@ import (
 )
 
 // This file detects data that is lost when stored JSON is decoded into a Go type
-// that has changed since. Sagas use it to notice renamed fields. For example, a saga
+// that has changed since. For example, a saga
 // has logged {"total":5}, and the struct's field is now called Amount. Decoding
 // succeeds silently, but "total" is an unread member, and Amount is an unset field.
 // A member is one key of a JSON object, with its value.
@@ -37,6 +37,17 @@ type Member struct {
 }
 
 func (m Member) String() string { return strings.TrimPrefix(m.Parent+"."+m.Name, ".") }
+
+// WithoutWriteOnly removes the members that the type is known to write but never read. Since no other member can then be
+// write-only, [Difference.Loss] makes no exception for them.
+func (d Difference) WithoutWriteOnly(isWriteOnly func(Member) bool) Difference {
+	d.Unread = slices.DeleteFunc(d.Unread, isWriteOnly)
+	d.Unset = slices.DeleteFunc(d.Unset, isWriteOnly)
+	for i := range d.Unread {
+		d.Unread[i].lossy = false
+	}
+	return d
+}
 
 // LooksRenamed reports whether a field seems to have been renamed: an unread member has an unset sibling of the same
 // JSON type.
@@ -72,15 +83,11 @@ func (d Difference) MayBeWriteOnly() bool {
 	return true
 }
 
-// isLossy reports whether t is a struct whose MarshalJSON method may write data that
-// decoding does not restore. That is assumed if t has no UnmarshalJSON method, or if
+// isLossy reports whether t is a struct whose MarshalJSON method may write data that decoding does not restore, because
 // it has a field that is unexported or tagged "-".
 func isLossy(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() || !implementsAny(t, marshaler) {
 		return false
-	}
-	if !implementsAny(t, unmarshaler) {
-		return true
 	}
 	hidden := func(f reflect.StructField) bool { return !f.IsExported() || f.Tag.Get("json") == "-" }
 	return slices.ContainsFunc(reflect.VisibleFields(t), hidden)

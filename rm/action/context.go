@@ -2,14 +2,11 @@ package action
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
@@ -68,11 +65,12 @@ func hostName() string {
 	return host
 }
 
-// Encode builds a branch's application data: {"actionContext":{...}}.
+// Encode builds a branch's application data: {"actionContext":{...}}. It refuses an argument that would not reach phase two
+// unchanged, such as a struct with data in an unexported field.
 func Encode(env Environment, arg any) (string, error) {
-	argJSON, err := exactjson.Marshal(arg)
+	argJSON, err := exactjson.EncodeDynamic(arg)
 	if err != nil {
-		return "", fmt.Errorf("argument of type %T: %w", arg, err)
+		return "", fmt.Errorf("argument: %w", err)
 	}
 	if argJSON[0] != '{' { // the argument is not a JSON object, so wrap it in an object
 		argJSON = slices.Concat([]byte(`{"`+keyArgument+`":`), argJSON, []byte{'}'})
@@ -171,7 +169,7 @@ func (c Context) Started() time.Time {
 }
 
 // Decode decodes the action's argument from c. A missing field keeps its zero value, just as a missing parameter is
-// null in Java.
+// null in Java. Decode fails if T would misread the argument, for example because a field was renamed since the try.
 //
 // When a Java participant adds a value during its try, it stores anything but a simple value as a string that contains
 // JSON. Decode parses such a string if the field's type requires it (see package exactjson).
@@ -179,59 +177,36 @@ func Decode[T any](c Context) (arg T, err error) {
 	if c == nil {
 		return arg, nil
 	}
-	raw := []byte(c)
-	// The metadata must be removed first if T could pick it up, or if the argument
-	// is wrapped under keyArgument.
-	if !decodesDirectly(reflect.TypeFor[T]()) || bytes.Contains(c, []byte(keyArgument)) {
-		raw, err = c.argument()
-		if err != nil {
-			return arg, fmt.Errorf("action context of the branch: %w", err)
-		}
+	entries, err := c.Entries()
+	if err != nil {
+		return arg, fmt.Errorf("action context of the branch: %w", err)
 	}
-	if err := exactjson.Unmarshal(raw, &arg); err != nil {
+	decode := exactjson.DecodeForeign
+	if writtenByQiao(entries) {
+		decode = exactjson.Decode
+	}
+	if err := decode(argument(entries), &arg); err != nil {
 		var zero T
 		return zero, fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}
 	return arg, nil
 }
 
-// decodesDirectly reports whether an action context can be decoded directly into type t, without first removing the
-// metadata. That is true for a struct that encoding/json fills field by field, if no field matches a reserved name.
-// Names are compared without regard to case, as in encoding/json.
-func decodesDirectly(t reflect.Type) bool {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct {
-		return false
-	}
-	unmarshaler := reflect.TypeFor[json.Unmarshaler]()
-	if t.Implements(unmarshaler) || reflect.PointerTo(t).Implements(unmarshaler) {
-		return false
-	}
-	for i := range t.NumField() {
-		f := t.Field(i)
-		tagName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		jsonName := cmp.Or(tagName, f.Name)
-		matchesField := func(name string) bool { return strings.EqualFold(name, jsonName) }
-		if f.Anonymous || slices.ContainsFunc(reservedNames, matchesField) {
-			return false
-		}
-	}
-	return true
+// writtenByQiao reports whether a Go action has encoded the context, and not a client of Seata's. Those store the names of
+// their methods, and "try" cannot be a method's name in Java.
+func writtenByQiao(entries map[string]json.RawMessage) bool {
+	try := string(entries[keyTry])
+	return try == `"try"` || try == `"call"` && string(entries[keyCancel]) == `"compensate"`
 }
 
-// argument returns the JSON of the action's argument, which is the context without its metadata entries.
-func (c Context) argument() ([]byte, error) {
-	all, err := c.Entries()
-	if err != nil {
-		return nil, err
-	}
-	if wrapped, ok := all[keyArgument]; ok {
-		return wrapped, nil
+// argument returns the JSON of the action's argument. It removes the metadata from entries.
+func argument(entries map[string]json.RawMessage) []byte {
+	if wrapped, ok := entries[keyArgument]; ok {
+		return wrapped
 	}
 	for _, name := range reservedNames {
-		delete(all, name)
+		delete(entries, name)
 	}
-	return json.Marshal(all)
+	object, _ := json.Marshal(entries) // cannot fail: the entries were decoded from JSON
+	return object
 }

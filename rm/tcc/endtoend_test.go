@@ -118,7 +118,7 @@ func TestAnIntegerReachesPhaseTwoAsAnInteger(t *testing.T) {
 	const want = int64(3)
 	c := openClient(t, client.Config{})
 	got := make(chan any, 1)
-	arg := map[string]any{"amount": 3}
+	arg := map[string]any{"amount": want}
 	confirmWith(t, c, arg, func(_ context.Context, m map[string]any) error { got <- m["amount"]; return nil })
 	assert.Equal(t, want, <-got)
 

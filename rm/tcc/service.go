@@ -175,7 +175,7 @@ func taggedFields(params any) (f fields, tagged bool, err error) {
 			continue
 		}
 		tagged = true
-		f[name], err = exactjson.Marshal(v.Field(i).Interface())
+		f[name], err = exactjson.Export(v.Field(i).Interface())
 		if err != nil {
 			return nil, true, fmt.Errorf("field %s of %T: %w", field.Name, params, err)
 		}

@@ -177,6 +177,8 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 func runStep[T any](c *Context, name string, retry *retryState, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	cmd := &command{place: c.nextPlace(history.Step, name), result: reflect.TypeFor[T](), retry: retry}
 	run := c.co.run
+	// returned is the result of do in this run. If the log cannot take it, the step fails, and the undo gets it from here.
+	var returned T
 	cmd.call = func(ctx context.Context) completion {
 		if undo != nil {
 			ctx = run.Compensated(ctx) // Only a step with an undo may call services that rely on a compensation.
@@ -186,16 +188,22 @@ func runStep[T any](c *Context, name string, retry *retryState, do func(ctx cont
 		if retry != nil {
 			call.Attempt += retry.failedAttempts
 		}
+		var v T
 		unencodable := false
-		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) error { // Guard adds a timeout, and catches panics.
-			v, err := do(ctx)
-			if err != nil {
+		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) (err error) { // Guard adds a timeout, and catches panics.
+			if err := exactjson.CheckType(cmd.result); err != nil {
+				return Permanent(NotDone(err))
+			}
+			if v, err = do(ctx); err != nil {
 				return err
 			}
 			text, err = JSON(v)
 			unencodable = err != nil
 			return err
 		})
+		if err == nil || unencodable {
+			returned = v
+		}
 		if err == nil {
 			return completion{value: text, status: machine.Succeeded}
 		}
@@ -210,11 +218,12 @@ func runStep[T any](c *Context, name string, retry *retryState, do func(ctx cont
 	}
 	if undo != nil {
 		cmd.undo = func(ctx context.Context) error {
+			if cmd.row.Status != machine.Succeeded {
+				return undo(ctx, returned)
+			}
 			var v T
-			if cmd.row.Status == machine.Succeeded {
-				if err := exactjson.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
-					return fmt.Errorf("the result that is to be undone: %w", err)
-				}
+			if err := exactjson.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
+				return fmt.Errorf("the result that is to be undone: %w", err)
 			}
 			return undo(ctx, v)
 		}
@@ -236,7 +245,7 @@ func (c *Context) Until(t time.Time) {
 }
 
 // Call runs the program with the given key (name@version) as a nested saga, and returns its result.
-func Call[Out any](c *Context, key string, in any) (Out, error) {
+func Call[Out, In any](c *Context, key string, in In) (Out, error) {
 	cmd := &command{place: c.nextPlace(history.Child, key), result: reflect.TypeFor[Out]()}
 	text, err := JSON(in)
 	if err != nil {
@@ -250,13 +259,10 @@ func Call[Out any](c *Context, key string, in any) (Out, error) {
 	return decodeResult[Out](c, c.issueAndWait(cmd))
 }
 
-// JSON encodes a value for the log.
-func JSON(v any) (string, error) {
-	text, err := exactjson.Marshal(v)
-	if err != nil {
-		return "", fmt.Errorf("a value that cannot be logged: %w", err)
-	}
-	return string(text), nil
+// JSON encodes a value for the log. It fails unless the value would come back equal.
+func JSON[T any](v T) (string, error) {
+	text, err := exactjson.Encode(v)
+	return string(text), err
 }
 
 // Version lets you change a saga's code while sagas are running. It returns the version of the named change that this

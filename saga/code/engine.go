@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
@@ -59,8 +60,8 @@ type Program struct {
 	Name, Version string
 	// Timeout limits the duration of each instance. Zero means Config.Timeout.
 	Timeout time.Duration
-	// Input is the type of the function's input.
-	Input reflect.Type
+	// Input and Output are the types of the function's input and result.
+	Input, Output reflect.Type
 	// Run calls the function with a pointer to a value of type Input, and returns its result as JSON. It is nil if the
 	// function is not registered in this process.
 	Run func(c *Context, in any) (string, error)
@@ -89,6 +90,9 @@ func (e *Engine) Register(ctx context.Context, p *Program) error {
 		return fmt.Errorf("saga: register %q: Timeout %v: want more than 0", p.Name, p.Timeout)
 	case p.Timeout == 0:
 		p.Timeout = e.Timeout
+	}
+	if err := exactjson.CheckType(p.Output); err != nil {
+		return fmt.Errorf("saga: register %s: its result: %w", p.Key(), err)
 	}
 	content, err := json.Marshal(map[string]string{"Name": p.Name, "Version": p.Version, "Language": "Go"})
 	if err != nil {

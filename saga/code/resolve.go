@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
@@ -101,9 +102,10 @@ func (r *run) resultForm(row *machine.Row) string {
 		return ""
 	}
 	var form string
-	_ = r.Protect(r.inst.ID, "encoding "+t.String(), func() (err error) {
+	_ = r.Protect(r.inst.ID, "encoding "+t.String(), func() error {
 		// Ignore a failure: the type's name is used instead.
-		form, err = JSON(reflect.New(t).Interface())
+		text, err := exactjson.Marshal(reflect.New(t).Interface())
+		form = string(text)
 		return err
 	})
 	if form == "" || form == "null" || form == "{}" {

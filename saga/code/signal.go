@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -59,7 +60,7 @@ func newSignal(name string, payload any, o SignalOptions) (*machine.Row, error) 
 	if name == "" || len(name) > 100 {
 		return nil, errors.New("want a name of 1 to 100 bytes")
 	}
-	text, err := JSON(payload)
+	text, err := exactjson.Export(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +72,7 @@ func newSignal(name string, payload any, o SignalOptions) (*machine.Row, error) 
 	}
 	return &machine.Row{ID: id, Name: name, Type: string(history.Signal),
 		ServiceMethod: typeID(reflect.TypeOf(payload)), ServiceType: sentPrefix + strconv.FormatInt(now.UnixMilli(), 10),
-		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}, nil
+		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: string(text)}, nil
 }
 
 var errMachineSignal = errors.New("a state machine takes no signals")

@@ -21,18 +21,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// This file detects changes of Go types that would make the current code misread
-// logged values. For example, encoding/json silently decodes a renamed field as
-// zero: if Amount is renamed to Total, a logged {"Amount": 30} would lead to a
-// refund of 0.
-//
-// An exactjson.Difference compares the logged JSON with the decoded value. Unread
-// lists the JSON members that no field reads, Unset the fields that get no data, and
-// Altered the values that decoding changes.
-//
-// An input or a step result was encoded from the same type that decodes it, so the value alone reveals a change. Data
-// that no field reads, together with a field that gets no data, indicates a renamed or moved field. Either of the two
-// alone is only a removed or an added field.
+// This file stops a saga whose code would misread a logged value, by the rule of exactjson.Difference.Loss. For example,
+// if Amount is renamed to Total, a logged {"Amount": 30} would otherwise lead to a refund of 0.
 //
 // Two cases need extra information in the log. A MarshalJSON method may write members that its type never reads, so
 // such members are listed with the value. A signal is encoded by its sender, and may never have matched the receiver's
@@ -133,19 +123,17 @@ func describeValue(at history.Place) string {
 // params is the map that was logged with the value, which may list write-only members.
 func (r *run) checkValue(at history.Place, text string, t reflect.Type, params any) error {
 	d, err := r.e.diff(r.inst.ID, text, t)
-	writeOnly, hasWriteOnlyList := mapEntry[string](params, keyWriteOnly)
-	neverRead := func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") }
-	d.Unread = slices.DeleteFunc(d.Unread, neverRead)
-	d.Unset = slices.DeleteFunc(d.Unset, neverRead)
-	switch {
-	case err != nil:
+	if err != nil {
 		return r.unreadableError(at, t, err)
-	// Without a logged list, an apparent rename counts only if the unread members
-	// cannot be write-only members.
-	case looksRenamedOrMoved(d) && (hasWriteOnlyList || !d.MayBeWriteOnly()):
+	}
+	if writeOnly, listed := mapEntry[string](params, keyWriteOnly); listed {
+		d = d.WithoutWriteOnly(func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") })
+	}
+	switch loss := d.Loss(); {
+	case loss != nil && looksRenamedOrMoved(d):
 		return r.renamedFieldError(at, t, d)
-	case len(d.Altered) > 0:
-		return r.changedAt(at, "%s changes its value when it is read as %v, at %q", describeValue(at), t, d.Altered)
+	case loss != nil:
+		return r.unreadableError(at, t, loss)
 	case len(d.Unread) > 0:
 		r.warn(r.changedAt(at, "%s has %q, which %v does not read", describeValue(at), d.Unread, t))
 	}
@@ -283,13 +271,13 @@ func unreadMembers(d exactjson.Difference) string {
 // Result decodes the result of a saga that has succeeded.
 func (e *Engine) Result(s *driver.Saga, into any) error {
 	text, _ := s.Variables[codeOut].(string)
-	if err := exactjson.Unmarshal([]byte(text), into); err != nil {
-		return fmt.Errorf("saga %s: its result: %w", s.ID, err)
-	}
-	if d := exactjson.Diff([]byte(text), into); d.LooksRenamed() {
+	err := exactjson.Decode([]byte(text), into)
+	if errors.Is(err, exactjson.ErrLoss) {
 		name, version, _ := strings.Cut(s.Machine, "@")
-		return &ChangedError{Saga: s.ID, Flow: name, Version: version,
-			Reason: fmt.Sprintf("its logged result has %q, which the code does not read, and lacks %q", d.Unread, d.Unset)}
+		return &ChangedError{Saga: s.ID, Flow: name, Version: version, Reason: "its logged result: " + err.Error()}
+	}
+	if err != nil {
+		return fmt.Errorf("saga %s: its result: %w", s.ID, err)
 	}
 	return nil
 }

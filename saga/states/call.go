@@ -111,6 +111,11 @@ func (t *runner) loggable(output any) (any, error) {
 // result, which records the values that arrived as text (see package fromtext).
 func (t *runner) callService(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
+	if f, _ := t.engine.functionOf(s); f != nil && f.unstorable != nil && len(s.Output) > 0 {
+		failure := t.FailureOf(f.unstorable)
+		failure.Network = machine.NotSent
+		return nil, nil, failure
+	}
 	// Mark the context to say that this step has a compensation.
 	if s.CompensateState != "" {
 		ctx = t.Compensated(ctx)

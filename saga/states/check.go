@@ -73,7 +73,7 @@ func (t *runner) checkCalls(calls []machine.Call) error {
 }
 
 // checkTypes returns an error if the Go types of f no longer match the saga's values, for example because a field was
-// renamed. If a rename is only suspected, it logs a warning instead, except in a dry run.
+// renamed.
 func (t *runner) checkTypes(c machine.Call, f *function) error {
 	id := t.execution.Instance.ID
 	m := t.execution.Machine()
@@ -103,19 +103,8 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 		}
 
 		// The log does not record the function's earlier fields, so look for weaker evidence of a rename.
-		if t.engine.renamedInDefinition(m, s, diff) {
+		if t.engine.renamedInDefinition(m, s, diff) || diff.LooksRenamed() {
 			return misread
-		}
-		if !diff.LooksRenamed() {
-			continue
-		}
-		if t.dryRun {
-			return misread
-		}
-		// Warn only about a call that is really being made, and not when it is
-		// checked in advance.
-		if c.Row != nil {
-			t.Logger.Warn("saga: a field of a service's parameter may have been renamed", "saga", id, "state", s.Name, "error", misread)
 		}
 	}
 	return nil

@@ -22,6 +22,8 @@ type function struct {
 	// takesContext is true if the first parameter is a context.Context.
 	takesContext bool
 	result       reflect.Type // nil if the function returns no result
+	// unstorable is the reason why JSON cannot hold the result, or nil.
+	unstorable error
 	// returnsError is true if the last return value is an error.
 	returnsError bool
 	// fields lists the struct fields of the parameters and the result, in the format of fieldKey.
@@ -59,6 +61,7 @@ func newFunction(fn any) (*function, error) {
 	}
 	if results == 1 {
 		f.result = t.Out(0)
+		f.unstorable = exactjson.CheckType(f.result)
 	}
 	f.fields = fieldsOf(f)
 	if results > 1 {
@@ -112,6 +115,9 @@ func assign(v reflect.Value, value any, unmarshal func([]byte, any) error) error
 
 // plainParams returns a copy of params in the form that they would have after being read back from the log.
 func plainParams(params map[string]any) (map[string]any, error) {
+	if _, err := exactjson.Export(params); err != nil {
+		return nil, fmt.Errorf("parameters: %w", err)
+	}
 	copied, err := plainCopy(params)
 	if err != nil {
 		return nil, fmt.Errorf("parameters: %w", err)

@@ -137,7 +137,9 @@ func TestShardedFence(t *testing.T) {
 }
 
 func TestShardedFenceRefusesAKeyThatPhaseTwoWouldLack(t *testing.T) {
-	type debit struct{ account int } // JSON leaves the field out
+	type debit struct {
+		account int `json:"-"`
+	}
 	nothing := func(context.Context, *sql.Tx, debit) error { return nil }
 	a := fence.Guard(shardedFence(t, open(t, standInForArana(t))), fence.Action[debit]{
 		Name: "debit", ShardKey: func(d debit) any { return d.account }, Try: nothing,

@@ -1,0 +1,213 @@
+package exactjson_test
+
+import (
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"math/big"
+	"net/netip"
+	"reflect"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	"pgregory.net/rapid"
+
+	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
+)
+
+type itemID struct{ n int }
+
+type orderLine struct{ Item *itemID }
+
+// sku keeps its data private, and encodes and decodes itself.
+type sku struct{ code string }
+
+func (s sku) MarshalText() ([]byte, error)     { return []byte(s.code), nil }
+func (s *sku) UnmarshalText(text []byte) error { s.code = string(text); return nil }
+
+// priced adds a computed member to its JSON.
+type priced struct{ Net int }
+
+func (p priced) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]int{"Net": p.Net, "Gross": 2 * p.Net})
+}
+
+// password encodes itself, but hides its value.
+type password string
+
+func (password) MarshalJSON() ([]byte, error) { return []byte(`"***"`), nil }
+
+// comeBack checks that the value and its type are accepted, and returns the decoded value.
+func comeBack[T any](t *testing.T, v T) (back T) {
+	t.Helper()
+	require.NoError(t, exactjson.CheckType(reflect.TypeFor[T]()))
+	_, err := exactjson.Export(v)
+	require.NoError(t, err)
+	data, err := exactjson.Encode(v)
+	require.NoError(t, err)
+	require.NoError(t, exactjson.Decode(data, &back))
+	return back
+}
+
+func comesBackEqual[T any](t *testing.T, v T) {
+	t.Helper()
+	assert.Equal(t, v, comeBack(t, v))
+}
+
+func TestOrdinaryValuesComeBack(t *testing.T) {
+	huge, _ := new(big.Int).SetString("123456789012345678901234567890", 10)
+	comesBackEqual(t, uint64(math.MaxUint64))
+	comesBackEqual(t, huge)
+	comesBackEqual(t, struct{ N big.Int }{*huge})
+	comesBackEqual(t, big.NewRat(1, 3))
+	comesBackEqual(t, pgtype.Numeric{Int: big.NewInt(1999), Exp: -2, Valid: true})
+	comesBackEqual(t, []byte{0, 0xff})
+	comesBackEqual(t, float32(0.1))
+	comesBackEqual(t, map[sku][]sku{{"a"}: {{"b"}}})
+	comesBackEqual(t, map[int]*cents{1: {2}, 3: nil})
+	comesBackEqual(t, struct{ cents }{cents{5}})
+	comesBackEqual(t, priced{3})
+	comesBackEqual(t, netip.MustParseAddr("127.0.0.1"))
+	comesBackEqual(t, sql.NullString{String: "a", Valid: true})
+	comesBackEqual(t, map[string]any{"id": int64(math.MaxInt64), "price": 5.0, "list": []any{nil, "a", true}})
+	comesBackEqual(t, struct{ Err error }{})
+	comesBackEqual[any](t, nil)
+
+	now := time.Now() // It has a monotonic reading and a zone.
+	assert.True(t, now.Equal(comeBack(t, now)))
+	assert.Len(t, comeBack(t, map[time.Time]int{now: 1}), 1)
+	assert.JSONEq(t, `{"a":"<"}`, string(comeBack(t, json.RawMessage(`{ "a": "<" }`))))
+
+	type sparse struct {
+		sync.Mutex
+		Empty  []int `json:",omitempty"`
+		Nil    map[string]int
+		Raw    json.RawMessage
+		Number json.Number
+		Done   func() `json:"-"`
+		cache  int    `json:"-"`
+	}
+	assert.Empty(t, comeBack(t, &sparse{Empty: []int{}, Done: func() {}, cache: 1}).Empty)
+
+	object, err := structpb.NewStruct(map[string]any{"a": 1})
+	require.NoError(t, err)
+	stamp := timestamppb.Now()
+	_, err = proto.Marshal(stamp) // This sets the message's internal fields.
+	require.NoError(t, err)
+	assert.True(t, proto.Equal(stamp, comeBack(t, stamp)))
+	assert.True(t, proto.Equal(object, comeBack(t, object)))
+}
+
+func refusal[T any](v T) error {
+	_, err := exactjson.Encode(v)
+	return err
+}
+
+func TestValuesThatWouldChangeAreRefusedByName(t *testing.T) {
+	type dated struct {
+		time.Time
+		Amount int
+	}
+	type shadowing struct {
+		cents
+		Total int `json:"Cents"`
+	}
+	for want, err := range map[string]error{
+		"the field Item.n: it is not exported":                            refusal(orderLine{&itemID{7}}),
+		`the field ["a"][1].Item.n:`:                                      refusal(map[string][]orderLine{"a": {{}, {&itemID{7}}}}),
+		`the field ["item"]: the int in an any would come back as int64`:  refusal(map[string]any{"item": 7}),
+		"the time.Time in an any would come back as string":               refusal[any](time.Now()),
+		"the exactjson_test.cents in an any would come back as map[strin": refusal([]any{cents{1}}),
+		"the field Amount: it would come back changed":                    refusal(dated{time.Now(), 5}),
+		"the field cents.Cents: it would come back changed":               refusal(shadowing{cents{1}, 2}),
+		"the field Password: it would come back changed":                  refusal(struct{ Password password }{"secret"}),
+		"the field Text: it is not valid UTF-8":                           refusal(struct{ Text string }{"\xff"}),
+		"Go struct field .Err of type error":                              refusal(struct{ Err error }{errors.New("a")}),
+		"unsupported value: NaN":                                          refusal(math.NaN()),
+		"the field Item.n: it is not exported; export it":                 exactjson.CheckType(reflect.TypeFor[map[int][]orderLine]()),
+		"the field Done: JSON cannot hold a func()":                       exactjson.CheckType(reflect.TypeFor[struct{ Done func() }]()),
+	} {
+		if assert.ErrorContains(t, err, want) {
+			assert.NotContains(t, err.Error(), "secret")
+		}
+	}
+}
+
+func TestExportRefusesOnlyMissingData(t *testing.T) {
+	_, err := exactjson.Export(map[string]any{"n": 7, "at": time.Now(), "price": cents{1}, "p": password("a"), "s": struct{ S fmt.Stringer }{time.Second}})
+	assert.NoError(t, err)
+	_, err = exactjson.Export(map[string]any{"lines": []orderLine{{&itemID{7}}}})
+	assert.ErrorContains(t, err, `the field ["lines"][0].Item.n: it is not exported`)
+}
+
+func TestDecodeRefusesAChangedType(t *testing.T) {
+	type stored = struct{ Amount, ID int64 }
+	data, err := exactjson.Encode(stored{500, 1<<53 + 1})
+	require.NoError(t, err)
+	assert.NoError(t, exactjson.Decode(data, new(struct{ Amount, ID, Added int64 })))
+	assert.NoError(t, exactjson.Decode(data, new(struct{ ID int64 })))
+	for _, into := range []any{new(struct{ Cents, ID int64 }), new(struct{ Price stored }), new(struct{ Amount, ID float64 }), new(priced)} {
+		assert.ErrorIs(t, exactjson.Decode(data, into), exactjson.ErrLoss, "%T", into)
+	}
+}
+
+// document has a place for each kind of value that the property test draws.
+type document struct {
+	Order    exacttest.Order
+	Lines    []orderLine
+	Next     *document
+	Anything map[string]any
+	Text     string
+	Codes    []sku
+}
+
+func documents(depth int) *rapid.Generator[document] {
+	return rapid.Custom(func(t *rapid.T) document {
+		d := document{Order: exacttest.Orders().Draw(t, "order"), Anything: rapid.MapOfN(exacttest.Texts(), exacttest.Values(2), 0, 2).Draw(t, "any")}
+		switch n := rapid.IntRange(0, 2).Draw(t, "n"); rapid.IntRange(0, 9).Draw(t, "extra") {
+		case 0:
+			d.Lines = []orderLine{{}, {&itemID{n}}}
+		case 1:
+			d.Anything["extra"] = rapid.SampledFrom([]any{n, float32(n), cents{n}, []string{"a"}, time.Second, int64(n), float64(n)}).Draw(t, "typed")
+		case 2:
+			d.Text = string(rapid.SliceOfN(rapid.Byte(), 0, 2).Draw(t, "bytes"))
+		case 3:
+			d.Codes = []sku{{fmt.Sprint(n)}}
+		}
+		if depth > 0 && rapid.Bool().Draw(t, "nested") {
+			d.Next = new(documents(depth-1).Draw(t, "next"))
+		}
+		return d
+	})
+}
+
+// Encode must accept exactly the values that plain encoding and decoding leave deeply equal.
+func TestEncodeAcceptsAValueIfAndOnlyIfItComesBackEqual(t *testing.T) {
+	accepted := 0
+	const seeds = 500
+	for seed := range seeds {
+		want := documents(2).Example(seed)
+		plain, err := exactjson.Marshal(want)
+		require.NoError(t, err)
+		var got document
+		require.NoError(t, exactjson.Decode(plain, &got), "seed %d", seed)
+
+		data, err := exactjson.Encode(want)
+		require.Equal(t, reflect.DeepEqual(want, got), err == nil, "seed %d: %v", seed, err)
+		if err == nil {
+			require.Equal(t, plain, data, "seed %d: earlier releases read the same JSON", seed)
+			accepted++
+		}
+	}
+	assert.InDelta(t, 0.7*seeds, accepted, 0.25*seeds, "the seeds must cover both outcomes")
+}
