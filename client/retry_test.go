@@ -139,7 +139,7 @@ func TestARegistrationThatTheStoreDoesNotConfirmIsAskedForAgain(t *testing.T) {
 	store := memory.New()
 	unsure := &lostAckStore{Store: store}
 	tc, err := coordinator.New(t.Context(), coordinator.Config{
-		Store: unsure, Dispatcher: registry, Address: listener.Addr().String(), Logger: log,
+		Store: unsure, IDKey: new([16]byte), Dispatcher: registry, Address: listener.Addr().String(), Logger: log,
 	})
 	require.NoError(t, err)
 	require.NoError(t, tc.Start(t.Context()))

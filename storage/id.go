@@ -10,12 +10,12 @@ import (
 // (org.apache.seata.common.util.IdWorker).
 const SequenceBits = 53
 
+// EncryptedBits is the size of the sequence number in the id of a transaction, which Qiao encrypts. Plain sequence numbers
+// are larger. So only the ids of branches, and of other coordinators' transactions, are ordered by time.
+const EncryptedBits = 49
+
 // sequenceMask is the bit mask for an id's sequence number.
 const sequenceMask = 1<<SequenceBits - 1
-
-// LastOfWorker returns the highest possible id with the same worker id as id. Ids are ordered by time only within the
-// range of one worker.
-func LastOfWorker(id int64) int64 { return id | sequenceMask }
 
 // CompareIDs orders ids by their sequence numbers, and by their worker ids only if those are equal.
 func CompareIDs(a, b int64) int {

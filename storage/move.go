@@ -32,6 +32,8 @@ const (
 	NoteMove = "move"
 	// NoteBequest holds the memory of reads that a coordinator has left for the next term. It is never copied.
 	NoteBequest = "bequest"
+	// NoteIDKey holds the secret with which coordinators make transaction ids unguessable.
+	NoteIDKey = "id key"
 	// NoteGroup records which cluster serves a transaction group: see [Group].
 	NoteGroup = "vgroup"
 	// NoteAudit records an operator's action on a transaction. The keys sort by time.

@@ -51,8 +51,8 @@ func newTxListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the open global transactions",
-		Long: `list shows the open global transactions, oldest first for each server. A transaction
-must match all the filters that you give.
+		Long: `list shows the open global transactions, each page with its oldest first.
+A transaction must match all the filters that you give.
 
 If you search by key, name or outcome, list also shows the finished transactions that
 match. With --json, they are under "finished".`,

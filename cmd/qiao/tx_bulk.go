@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -170,7 +171,7 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkReport, error) {
 	limit := operator.MaxBulk
 	if b.confirmCode != "" {
-		// Fetch only as many transactions as the confirmed preview had, to exclude newer transactions that have begun
+		// Keep only as many transactions as the confirmed preview had, to exclude newer transactions that have begun
 		// to match since.
 		count, _, _ := strings.Cut(b.confirmCode, "-")
 		limit, _ = strconv.Atoi(count)
@@ -178,7 +179,7 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 			return nil, usageError{fmt.Errorf("--confirm %q: want the code that the preview printed", b.confirmCode)}
 		}
 	}
-	page, err := collectPages(limit, "", b.cmd.ErrOrStderr(), func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
+	page, err := collectPages(operator.MaxBulk, "", b.cmd.ErrOrStderr(), func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
 		b.filter.Limit = limit
 		b.filter.Cursor = cursor
 		return b.api.Transactions(ctx, b.filter)
@@ -187,8 +188,9 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 		return nil, err
 	}
 
-	report := &bulkReport{Items: []bulkItem{}, More: page.Next != ""}
-	for _, t := range page.Items {
+	slices.SortFunc(page.Items, func(a, b operator.Transaction) int { return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.XID, b.XID)) })
+	report := &bulkReport{Items: []bulkItem{}, More: page.Next != "" || len(page.Items) > limit}
+	for _, t := range page.Items[:min(limit, len(page.Items))] {
 		report.Items = append(report.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
 	}
 	planItem := func(ctx context.Context, item *bulkItem) error { return b.plan(ctx, item, kind) }

@@ -35,7 +35,7 @@ func TestTransactionsAreFiltered(t *testing.T) {
 		filter operator.Filter
 		want   []string
 	}{
-		"none":           {operator.Filter{}, []string{plain, old, failed, other, stopped}},
+		"none":           {operator.Filter{}, []string{old, plain, failed, other, stopped}},
 		"as it is shown": {operator.Filter{Statuses: []string{"StopRollbackOrRollbackRetry"}}, []string{stopped}},
 		"status":         {operator.Filter{Statuses: []string{"rollbackfailed", "Committing"}}, []string{failed}},
 		"age":            {operator.Filter{OlderThan: time.Minute}, []string{old}},
@@ -44,7 +44,7 @@ func TestTransactionsAreFiltered(t *testing.T) {
 		"name":           {operator.Filter{Name: "<b>x</b>"}, []string{failed}},
 		"resource":       {operator.Filter{Resource: "db"}, []string{plain}},
 		"whole XID":      {operator.Filter{XID: other}, []string{other}},
-		"prefix":         {operator.Filter{XID: other[:len(other)-1]}, []string{plain, old, failed, other, stopped}},
+		"prefix":         {operator.Filter{XID: other[:len(other)-1]}, []string{old, plain, failed, other, stopped}},
 		"all at once":    {operator.Filter{XID: plain, Application: "bank"}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {

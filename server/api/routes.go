@@ -42,7 +42,7 @@ func operatorRoutes() []route {
 			requiredRole: operator.Read, result: operator.Overview{}, handler: (*Server).overview,
 		},
 		{
-			method: http.MethodGet, path: "transactions", summary: "The open transactions, in the order of their ids",
+			method: http.MethodGet, path: "transactions", summary: "The open transactions, each page with its oldest first",
 			requiredRole: operator.Read, leaderOnly: true, result: operator.Page[operator.Transaction]{}, handler: (*Server).transactions,
 			parameters: filterParameters(limitParameter, cursorParameter),
 		},

@@ -185,40 +185,16 @@ func (s *Server) findLongRunning(ctx context.Context, q *request) (oldest *stora
 	ctx, cancel := context.WithTimeout(ctx, stuckLookupTimeout)
 	defer cancel()
 	lingering = make(map[string]string)
-	began := time.Now()
-	scanBudget := s.scanLimit()
-
-	// A transaction id starts with the worker id, the number of the node that
-	// generated it. Each iteration scans the id range of one worker, and sets more
-	// if the next range has to be scanned.
-	var after int64
-	more := true
-	for more {
-		more = false
-		// Ignore the error. An unavailable store or a loss of leadership is reported elsewhere.
-		_ = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
-			if oldest == nil || state.Global.BeganAt < oldest.Global.BeganAt {
-				oldest = &state
-			}
-			if lingers(&state) {
-				lingering[state.XID] = describeProgress(&state)
-			}
-			scanBudget--
-			if scanBudget%clockCheckInterval == 0 && time.Since(began) > maxScanTime {
-				scanBudget = 0
-			}
-			if scanBudget > 0 && isOld(&state) {
-				return true
-			}
-			// Skip to the next worker's id range. Within one range, ids are ordered
-			// by time, so the remaining transactions are younger. After the budget
-			// is used up, only the first transaction of each range is examined,
-			// which is enough to find the oldest.
-			after = storage.LastOfWorker(state.Global.ID)
-			more = true
-			return false
-		})
-	}
+	// Ignore the error. An unavailable store or a loss of leadership is reported elsewhere.
+	_, _ = s.scan(ctx, 0, func(state *storage.State) bool {
+		if oldest == nil || state.Global.BeganAt < oldest.Global.BeganAt {
+			oldest = state
+		}
+		if lingers(state) {
+			lingering[state.XID] = describeProgress(state)
+		}
+		return true
+	})
 	return oldest, lingering
 }
 

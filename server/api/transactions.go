@@ -186,7 +186,8 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	if q.isTrue("stuck") || f.problem != (problemFilter{}) {
-		return s.stuckPage(ctx, q, &f, after, limit)
+		page, err := s.stuckPage(ctx, q, &f, after, limit)
+		return oldestFirst(page), err
 	}
 
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
@@ -205,7 +206,13 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 		}
 	}
 	err = s.search(ctx, &f, after, limit, &page)
-	return page, err
+	return oldestFirst(page), err
+}
+
+// oldestFirst sorts a page by age. Ids decide which page a transaction is on, but they have no meaningful order.
+func oldestFirst(page operator.Page[operator.Transaction]) operator.Page[operator.Transaction] {
+	slices.SortStableFunc(page.Items, func(a, b operator.Transaction) int { return a.Began.Compare(b.Began) })
+	return page
 }
 
 // search fills page with up to limit transactions that match f and have ids greater than after. If f has an XID prefix,

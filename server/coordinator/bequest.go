@@ -22,7 +22,8 @@ type bequest struct {
 }
 
 // bequestVersion must be raised when a check comes to rely on a new field, which another release would drop unnoticed.
-const bequestVersion = 1
+// Version 2 has the fields of version 1. It is for successors that can decrypt the sequence numbers of transactions.
+const bequestVersion = 2
 
 // savedTurn is a granted reservation. Without it, the next reader in the queue would load the same value, and one of the
 // two saves would be refused.
@@ -80,8 +81,8 @@ func decodeBequest(encoded []byte) (b bequest, _ error) {
 	if err := gob.NewDecoder(r).Decode(&b); err != nil {
 		return b, fmt.Errorf("decode the predecessor's reads: %w", err)
 	}
-	if b.Version != bequestVersion {
-		return b, fmt.Errorf("the predecessor has stored its reads in version %d, and this release knows only %d", b.Version, bequestVersion)
+	if b.Version > bequestVersion {
+		return b, fmt.Errorf("the predecessor has stored its reads in version %d, and this release knows only those up to %d", b.Version, bequestVersion)
 	}
 	return b, nil
 }

@@ -98,7 +98,9 @@ type Config struct {
 	WorkerID int
 	// Worker, if not nil, replaces WorkerID, and is called for each new id. A worker id can change on a shared store,
 	// because a Java coordinator takes its worker id without checking whether it is in use.
-	Worker  func() int
+	Worker func() int
+	// IDKey, if not nil, replaces the store's key of the transaction ids, for a simulated store that keeps no notes.
+	IDKey   *[16]byte
 	Machine txn.Machine
 	// Current, if not nil, replaces Machine. The caller may store a new Machine in it while the Coordinator runs, to
 	// change the settings.
@@ -219,12 +221,12 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	last, err := cfg.Store.LastID(ctx)
+	ids, err := newIDs(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("coordinator: read the last id from the store: %w", err)
+		return nil, fmt.Errorf("coordinator: %w", err)
 	}
 	c := &Coordinator{
-		cfg: cfg, ids: newIDs(cfg.Worker, cfg.Clock, last),
+		cfg: cfg, ids: ids,
 		seed: maphash.MakeSeed(), closing: make(chan struct{}),
 	}
 	for i := range c.lanes {
@@ -246,7 +248,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 		horizon = math.MaxInt64 // This node knows the reads of no transaction.
 	}
 	c.reads.Memory = readset.New(horizon, cfg.ReadMemory)
-	c.repeatable = repeatableReads{clock: c.cfg.Clock, aliases: c.aliases, xaWrites: c.xaWritesOf, validator: readset.NewValidator(cfg.ReadMemory)}
+	c.repeatable = repeatableReads{ids: ids, clock: c.cfg.Clock, aliases: c.aliases, xaWrites: c.xaWritesOf, validator: readset.NewValidator(cfg.ReadMemory)}
 	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/memory"
@@ -46,18 +48,60 @@ func closedStore(t *testing.T) storage.Store {
 	return s
 }
 
+// idsAfter returns a generator on a store whose latest id is last.
+func idsAfter(t *testing.T, last int64, worker func() int, clock func() time.Time) *ids {
+	store := memory.New()
+	if last != 0 {
+		require.NoError(t, store.Apply(t.Context(), storage.Used(last)))
+	}
+	g, err := newIDs(t.Context(), Config{Store: store, Worker: worker, Clock: clock})
+	require.NoError(t, err)
+	return g
+}
+
+// A caller who has seen some XIDs must not find an open transaction near them.
+func TestXIDsCannotBeGuessed(t *testing.T) {
+	inBubble(t, Config{}, func(t *testing.T, b *bench) {
+		var ids []int64
+		for range 20 {
+			ids = append(ids, xid.ID(b.begin(time.Minute)))
+		}
+		require.False(t, slices.IsSorted(ids))
+		slices.Sort(ids)
+		for i := range ids[1:] {
+			require.Greater(t, ids[i+1]-ids[i], int64(10_000))
+		}
+	})
+}
+
+// The next coordinator on a store knows when an open transaction began. A coordinator on another store has another key.
+func TestTheStoreKeepsTheKeyOfTheIDs(t *testing.T) {
+	open := func(store storage.Store) *ids {
+		g, err := newIDs(t.Context(), Config{Store: store, Worker: func() int { return 3 }, Clock: time.Now})
+		require.NoError(t, err)
+		return g
+	}
+	store := memory.New()
+	first := open(store)
+	plain := first.next()
+	require.NoError(t, store.Apply(t.Context(), storage.Used(plain)))
+	x := xid.New("10.0.0.1:8091", first.cipher.Encrypt(plain))
+	require.Equal(t, plain&sequenceMask, open(store).sequenceOf(x))
+	require.NotEqual(t, xid.ID(x), open(memory.New()).cipher.Encrypt(plain))
+}
+
 // A new id is higher than every id that any node has stored, even if the clock was set back (I8).
 func TestIDsAreNotReused(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	g := newIDs(func() int { return 3 }, fixedClock(now), 0)
+	g := idsAfter(t, 0, func() int { return 3 }, fixedClock(now))
 	first := g.next()
 	assert.EqualValues(t, 3, first>>storage.SequenceBits)
 	second := g.next()
 	assert.Greater(t, second, first)
 
-	setBack := newIDs(func() int { return 3 }, fixedClock(now.Add(-time.Hour)), second)
+	setBack := idsAfter(t, second, func() int { return 3 }, fixedClock(now.Add(-time.Hour)))
 	assert.Greater(t, setBack.next(), second)
-	other := newIDs(func() int { return 1 }, fixedClock(now.Add(-time.Hour)), second)
+	other := idsAfter(t, second, func() int { return 1 }, fixedClock(now.Add(-time.Hour)))
 	assert.Equal(t, second, storage.LaterID(second, other.next()-1), "the latest of another node counts as well")
 
 	var mu sync.Mutex
@@ -283,8 +327,8 @@ func fixedClock(now time.Time) func() time.Time { return func() time.Time { retu
 func TestIDsOfAWorkerThatAnotherNodeWas(t *testing.T) {
 	now := time.Now()
 	worker := 0
-	g := newIDs(func() int { return worker }, func() time.Time { return now }, 0)
-	used := newIDs(func() int { return 1 }, fixedClock(now.Add(time.Second)), 0).next()
+	g := idsAfter(t, 0, func() int { return worker }, func() time.Time { return now })
+	used := idsAfter(t, 0, func() int { return 1 }, fixedClock(now.Add(time.Second))).next()
 	now = now.Add(time.Minute)
 	worker = 1
 	require.Greater(t, g.next(), used)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -198,7 +197,7 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 // is enough. The rule is not applied on a shared store, where each node counts its
 // own sequence numbers.
 func (q *decisionQuery) holderBeganLater(held *storage.LockHeld) bool {
-	return q.isWaiting() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
+	return q.isWaiting() && !q.c.sharesStore() && q.c.ids.sequenceOf(held.Holder.XID) > q.cursor
 }
 
 // reasonToYield records the client's wait for deadlock detection. It returns a non-empty reason if the client must stop

@@ -172,7 +172,6 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 		return
 	}
 
-	id := c.ids.next()
 	businessKey := protocol.Truncate(extension.BusinessKey, protocol.MaxBusinessKey)
 	var labels storage.Labels
 	if from.overHTTP() {
@@ -188,7 +187,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 	b := &beginRequest{
 		c: c, qiao: from.Qiao, http: from.overHTTP(), checked: extension.Checked, longTimeout: longTimeout, receivedAt: c.cfg.Clock(), reply: reply,
 		event: txn.Begin{
-			XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
+			ApplicationID: from.ApplicationID, Group: from.Group,
 			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, businessKey),
 			Tracked: c.cfg.Leads && c.cfg.Elects,
 		},
@@ -197,7 +196,21 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 	if extension.KeepAlive {
 		b.lease = new(from.lease())
 	}
-	c.enqueue(b.event.XID, &b.event, b)
+	if id := c.ids.nextTransaction(); id != 0 {
+		b.submit(id, nil)
+	} else {
+		c.ids.reserve(b.submit)
+	}
+}
+
+// submit begins the transaction with the given id. err is the error of the id's reservation.
+func (b *beginRequest) submit(id int64, err error) {
+	if err != nil {
+		b.onReply(txn.Reply{}, err)
+		return
+	}
+	b.event.XID, b.event.ID = xid.New(b.c.cfg.Address, id), id
+	b.c.enqueue(b.event.XID, &b.event, b)
 }
 
 // withXIDLabel adds a label whose value is the XID x of another transaction. It adds nothing if x is empty or invalid.

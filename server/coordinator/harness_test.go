@@ -65,6 +65,7 @@ func inBubbles(t *testing.T, cfg Config, test func(t *testing.T, b *bench), near
 // node starts a coordinator that uses the bench's store and resource managers.
 func (b *bench) node(cfg Config) *Coordinator {
 	cfg.Store = b.store
+	cfg.IDKey = new([16]byte)
 	cfg.Dispatcher = b.rms
 	if cfg.Address == "" {
 		cfg.Address = "10.0.0.1:8091"

@@ -13,7 +13,7 @@ import (
 // If the begin is lost, in a crash or a change of leader, all later requests of the transaction are refused, and status
 // queries report that it does not exist. That report must never turn out to be wrong. Two rules ensure this:
 //   - Every read on this node sees a begin that is still being written (see currentState).
-//   - The id is durably reserved first, so that no other transaction can ever get it.
+//   - The id is durably reserved first (see ids), so that no other transaction can ever get it.
 
 // acknowledgeBeginEarly applies presumed abort to the lane's Batch. A lane is the
 // event queue of one transaction, and its Batch is the atomic change that it is
@@ -25,9 +25,6 @@ func (l *lane) acknowledgeBeginEarly() bool {
 	next := r.folded.next
 	isBegin := !r.state.Exists()
 	if l.c.orderedStore == nil || !isBegin || !txn.MayBeLost(next) {
-		return false
-	}
-	if !l.c.isIDReserved(next.Global.ID) {
 		return false
 	}
 	l.begun.Store(next)

@@ -55,7 +55,8 @@ func (l *orderedTestStore) write(lost error) {
 // stands still, and it runs no background loops.
 func newOrderedBench(t *testing.T, store *orderedTestStore) *bench {
 	c, err := New(t.Context(), Config{
-		Store: store, Dispatcher: &managers{}, Address: "10.0.0.1:8091", Sole: true, Clock: func() time.Time { return time.UnixMilli(1_800_000_000_000) },
+		Store: store, Dispatcher: &managers{}, Address: "10.0.0.1:8091", Sole: true, IDKey: new([16]byte),
+		Clock: func() time.Time { return time.UnixMilli(1_800_000_000_000) },
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -64,9 +65,10 @@ func newOrderedBench(t *testing.T, store *orderedTestStore) *bench {
 	})
 	b := &bench{t: t, c: c}
 	first := b.post(c, ours, &protocol.GlobalBegin{}, nil)
-	require.Zero(t, first.times(), "its id is not reserved, so it has to be stored")
+	require.Zero(t, first.times(), "its id has to be reserved")
 	store.write(nil)
 	require.Equal(t, 1, first.times())
+	store.write(nil)
 	return b
 }
 
@@ -178,10 +180,4 @@ func TestIDsOfLostBegins(t *testing.T) {
 		}
 		store.waiting = nil // the node dies
 	}
-}
-
-// The numbers that mark the reserved ranges are never used as ids.
-func TestIDsLeaveOutTheMarks(t *testing.T) {
-	g := newIDs(func() int { return 3 }, fixedClock(time.UnixMilli(0)), 5*idRange-3)
-	require.Equal(t, []int64{3<<storage.SequenceBits | 5*idRange - 2, 3<<storage.SequenceBits | 5*idRange}, []int64{g.next(), g.next()})
 }

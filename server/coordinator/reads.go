@@ -14,7 +14,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/internal/readset"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -34,8 +33,8 @@ import (
 //
 // A reply is "lockable" if the check has passed. It is valid only if Confirm has
 // marked its head map, so a lockable reply without that mark means that this node
-// does not serve the request. A sequence number is the growing part of a
-// transaction's id, and also serves as a logical clock. Package readset makes the
+// does not serve the request. A sequence number is the counter from which a
+// transaction's id was made, and also serves as a logical clock. Package readset makes the
 // decisions; see its DESIGN.md.
 
 // assumedTransit is the assumed maximum delay of a CheckRead on the network. It saves most queries a second request.
@@ -80,8 +79,8 @@ type turn struct {
 	rows        uint64
 }
 
-func turnOf(m *protocol.GlobalLockQuery) turn {
-	return turn{sequenceOf(m.XID), rowHash(m.ResourceID, m.LockKey)}
+func (c *Coordinator) turnOf(m *protocol.GlobalLockQuery) turn {
+	return turn{c.ids.sequenceOf(m.XID), rowHash(m.ResourceID, m.LockKey)}
 }
 
 // noteTurn records when a query's reservation is first granted. It is called before the grant, and therefore before the
@@ -89,14 +88,9 @@ func turnOf(m *protocol.GlobalLockQuery) turn {
 func (c *Coordinator) noteTurn(m *protocol.GlobalLockQuery) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	if key := turnOf(m); c.reads.turns.Get(key) == 0 {
+	if key := c.turnOf(m); c.reads.turns.Get(key) == 0 {
 		c.reads.turns.PutBounded(key, c.ids.next()&sequenceMask, turnsPerGeneration)
 	}
-}
-
-// sequenceOf returns the number by which package readset knows a transaction, or 0 if x is no XID.
-func sequenceOf(x string) int64 {
-	return xid.ID(x) & sequenceMask
 }
 
 // tracksReads reports whether this node can serve ext.CheckRead. The node must see every rollback, which excludes a
@@ -124,9 +118,9 @@ func (c *Coordinator) isUntracked(ctx context.Context, x string) (bool, error) {
 func (c *Coordinator) callerOf(ctx context.Context, m *protocol.GlobalLockQuery) (_ readset.Caller, open bool, _ error) {
 	s, err := c.currentState(ctx, m.XID)
 	caller := readset.Caller{
-		Transaction: sequenceOf(m.XID),
+		Transaction: c.ids.sequenceOf(m.XID),
 		Name:        s.Global.Name,
-		RetryOf:     sequenceOf(s.Global.Labels.Get(storage.LabelRetryOf)),
+		RetryOf:     c.ids.sequenceOf(s.Global.Labels.Get(storage.LabelRetryOf)),
 		Resources:   c.resourcesOf(m),
 	}
 	return caller, err == nil && txn.Status(&s) == protocol.StatusBegin, err
@@ -267,7 +261,7 @@ func (c *Coordinator) noteRead(
 	// The values are also accepted if an earlier reply has proved them committed, or if the query has locked its rows.
 	if clean || read.Proven || read.Locked {
 		c.reads.Lock()
-		c.reads.Remember(caller, read, c.reads.turns.Get(turnOf(m)))
+		c.reads.Remember(caller, read, c.reads.turns.Get(c.turnOf(m)))
 		c.reads.Unlock()
 		checked.Remembered = true
 	}
@@ -292,7 +286,7 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	if err != nil {
 		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckWrites of protocol/EXTENSIONS.md: %v", err)
 	}
-	caller := readset.Caller{Transaction: sequenceOf(m.XID), Resources: c.resourcesOf(m)}
+	caller := readset.Caller{Transaction: c.ids.sequenceOf(m.XID), Resources: c.resourcesOf(m)}
 	repeatable, invalid := c.repeatable.status(m.XID)
 	caller.Repeatable = repeatable
 	caller.XAWrote = func(table string, since int64) bool { return c.xa.wrote(caller.Resources, table, since) }
@@ -345,7 +339,7 @@ func parseWrites(data string) (writes ext.CheckWrites, err error) {
 func (c *Coordinator) revertWrites(xid string, branchID int64) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	c.reads.Revert(sequenceOf(xid), branchID)
+	c.reads.Revert(c.ids.sequenceOf(xid), branchID)
 }
 
 // mayHaveRead reports whether the transaction may have read one of the branch's tables. The result is sent as
@@ -357,7 +351,7 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 	if _, invalid := c.repeatable.status(m.XID); invalid.Reason != "" {
 		return true
 	}
-	transaction := sequenceOf(m.XID)
+	transaction := c.ids.sequenceOf(m.XID)
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	return c.reads.MayHaveRead(transaction, m.LockKey)
@@ -366,7 +360,7 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 // noteWriter records that a transaction, or a writer outside a global transaction, may have changed the rows of
 // lockKey. It must be called before the rows are released.
 func (c *Coordinator) noteWriter(xid, lockKey string) {
-	writer := sequenceOf(xid)
+	writer := c.ids.sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.NoteWriter(writer, lockKey, c.ids.counter.Load())
@@ -377,9 +371,9 @@ func (c *Coordinator) noteCheck(xid string, conflict ext.Conflict) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	if conflict.Message == "" {
-		c.reads.conflicts.Delete(sequenceOf(xid))
+		c.reads.conflicts.Delete(c.ids.sequenceOf(xid))
 	} else {
-		c.reads.conflicts.PutBounded(sequenceOf(xid), conflict, conflictsPerGeneration)
+		c.reads.conflicts.PutBounded(c.ids.sequenceOf(xid), conflict, conflictsPerGeneration)
 	}
 }
 
@@ -387,12 +381,12 @@ func (c *Coordinator) noteCheck(xid string, conflict ext.Conflict) {
 func (c *Coordinator) failedCheck(xid string) ext.Conflict {
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	return c.reads.conflicts.Get(sequenceOf(xid))
+	return c.reads.conflicts.Get(c.ids.sequenceOf(xid))
 }
 
 func (c *Coordinator) forgetReads(xid string) {
 	c.repeatable.end(xid)
-	transaction := sequenceOf(xid)
+	transaction := c.ids.sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.End(transaction)

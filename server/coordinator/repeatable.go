@@ -17,6 +17,7 @@ import (
 // then finds it in commits and makes the query run again, or it comes afterwards and invalidates the reader. The mutex
 // leaves no third case. See "Repeatable reads" in the DESIGN.md of package readset.
 type repeatableReads struct {
+	ids     *ids
 	clock   func() time.Time
 	aliases func(resource string) []string
 	// xaWrites is Coordinator.xaWritesOf. It is called with mu held.
@@ -35,7 +36,7 @@ func (r *repeatableReads) begin(xid, retryOf string) {
 	if !r.used.Swap(true) {
 		r.commits.noteAll(r.clock)
 	}
-	r.validator.Begin(sequenceOf(xid), sequenceOf(retryOf))
+	r.validator.Begin(r.ids.sequenceOf(xid), r.ids.sequenceOf(retryOf))
 }
 
 // restore takes over the transactions of a predecessor.
@@ -53,7 +54,7 @@ func (r *repeatableReads) end(xid string) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.validator.End(sequenceOf(xid))
+	r.validator.End(r.ids.sequenceOf(xid))
 }
 
 // status reports whether this node validates the transaction, and if so, why it cannot commit.
@@ -63,10 +64,10 @@ func (r *repeatableReads) status(xid string) (known bool, _ ext.Invalid) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.validator.Knows(sequenceOf(xid)) {
+	if !r.validator.Knows(r.ids.sequenceOf(xid)) {
 		return false, ext.Invalid{}
 	}
-	return true, r.validator.Check(sequenceOf(xid))
+	return true, r.validator.Check(r.ids.sequenceOf(xid))
 }
 
 // refuseUnaware prevents the commit after a query from a service that does not know the transaction's level. Such a
@@ -76,14 +77,14 @@ func (r *repeatableReads) refuseUnaware(xid, query string) string {
 		"call it directly from Go through Qiao's middleware"
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.validator.Invalidate(sequenceOf(xid), ext.Invalid{Reason: reason, Permanent: true})
+	r.validator.Invalidate(r.ids.sequenceOf(xid), ext.Invalid{Reason: reason, Permanent: true})
 	return reason
 }
 
 func (r *repeatableReads) contended(xid, query string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.validator.Contended(sequenceOf(xid), query)
+	return r.validator.Contended(r.ids.sequenceOf(xid), query)
 }
 
 // read shortens decided.CleanFor to the time since the last commit of the rows. If that is longer than age, the
@@ -95,9 +96,9 @@ func (r *repeatableReads) read(q *decisionQuery, statement string, age time.Dura
 	defer r.mu.Unlock()
 	decided.CleanFor = min(decided.CleanFor, r.commits.since(hashes, r.clock))
 	if decided.CleanFor > age {
-		r.validator.Read(sequenceOf(q.XID), strings.Clone(protocol.Truncate(statement, ext.MaxQueryText)), rows, q.Shared)
+		r.validator.Read(r.ids.sequenceOf(q.XID), strings.Clone(protocol.Truncate(statement, ext.MaxQueryText)), rows, q.Shared)
 	}
-	return r.validator.Check(sequenceOf(q.XID))
+	return r.validator.Check(r.ids.sequenceOf(q.XID))
 }
 
 // validatedEvent returns the event that the state machine should get for a call. It turns the commit of a transaction
@@ -114,7 +115,7 @@ func (r *repeatableReads) validatedEvent(s *storage.State, one call) txn.Event {
 	// other has read.
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	request.invalid = r.validator.Check(sequenceOf(s.XID))
+	request.invalid = r.validator.Check(r.ids.sequenceOf(s.XID))
 	if request.invalid.Reason != "" {
 		return txn.Rollback{Only: one.event.(txn.Commit).Only, Cause: protocol.Truncate(request.invalid.Reason, protocol.MaxCause)}
 	}
@@ -139,7 +140,7 @@ func (r *repeatableReads) noteXACommit(s *storage.State, tables []uint64) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.applyToTables(changeBy(s), tables)
+	r.applyToTables(r.changeBy(s), tables)
 }
 
 // noteLockCheck treats a successful check of locks as a commit, because a writer outside of global transactions sends no
@@ -151,8 +152,8 @@ func (r *repeatableReads) noteLockCheck(q *lockRequest, shared int, groups proto
 	}
 }
 
-func changeBy(s *storage.State) readset.Change {
-	return readset.Change{Writer: sequenceOf(s.XID), Inside: sequenceOf(s.Global.Labels.Get(storage.LabelInside))}
+func (r *repeatableReads) changeBy(s *storage.State) readset.Change {
+	return readset.Change{Writer: r.ids.sequenceOf(s.XID), Inside: r.ids.sequenceOf(s.Global.Labels.Get(storage.LabelInside))}
 }
 
 // applyToTables records that any row of the tables may have changed. The caller holds r.mu.
@@ -166,12 +167,12 @@ func (r *repeatableReads) applyToTables(change readset.Change, tables []uint64) 
 
 // apply records the changes of s. The caller holds r.mu.
 func (r *repeatableReads) apply(s *storage.State) {
-	change := changeBy(s)
+	change := r.changeBy(s)
 	for i := range s.Branches {
 		b := &s.Branches[i]
 		if changesUnderXA(b) {
 			_, tables := r.xaWrites(s, b)
-			r.applyToTables(changeBy(s), tables)
+			r.applyToTables(r.changeBy(s), tables)
 		}
 		hashes := appendChangedRows(nil, b)
 		r.commits.note(hashes, r.clock)

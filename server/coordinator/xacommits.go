@@ -81,7 +81,7 @@ func changesUnderXA(b *storage.Branch) bool {
 // xaWritesOf returns the report of an XA branch of s, and the value of xaCommit.tables.
 func (c *Coordinator) xaWritesOf(s *storage.State, b *storage.Branch) (writes readset.XAWrites, tables []uint64) {
 	c.reads.Lock()
-	writes = c.reads.XAWrites(sequenceOf(s.XID), b.ID)
+	writes = c.reads.XAWrites(c.ids.sequenceOf(s.XID), b.ID)
 	c.reads.Unlock()
 	for _, table := range writes.Tables {
 		tables = append(tables, tableHash(b.ResourceID, table))

@@ -133,7 +133,7 @@ var errUnsent, errBroke = errors.New("not sent"), errors.New("the link broke")
 func inWorld(t *testing.T, test func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, store: memory.New(), changed: make(chan struct{}), orders: nobody{}}
-		w.node.Address = "here:1"
+		w.node.Address, w.node.IDKey = "here:1", new([16]byte)
 		w.Router = New(Config{
 			Address: "here:1", Election: w, Logger: slog.New(slog.DiscardHandler),
 			Coordinator: func(ctx context.Context, t Term) (*coordinator.Coordinator, error) {

@@ -121,7 +121,7 @@ func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatch
 			Sole:       n.w.plan.Log && n.w.plan.Nodes == 1,
 			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
 			Dispatcher: orders,
-			Address:    n.address, WorkerID: n.index, Machine: machine,
+			Address:    n.address, WorkerID: n.index, IDKey: new([16]byte), Machine: machine,
 			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.checker,
 			Spawn: func(f func()) {
 				if n.generation == generation {

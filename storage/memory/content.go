@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -121,11 +122,7 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	return nil
 }
 
-// hasTombstone reports whether id has a tombstone. It skips the search for an id later than lastID, which cannot have
-// one.
-func (c *content) hasTombstone(id int64) bool {
-	return storage.LaterID(c.lastID, id) == c.lastID && c.tombstones.find(id) != 0
-}
+func (c *content) hasTombstone(id int64) bool { return c.tombstones.find(id) != protocol.StatusUnKnown }
 
 // notBegun is the state of a transaction before its first batch. Like every state, it is immutable.
 var notBegun storage.State
@@ -172,7 +169,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if t == nil {
 		t = &txn{}
 		c.live[shardOf(id)][id] = t
-		c.idIndex.insert(t, id/idWidth)
+		c.idIndex.insert(t, bucketOf(id))
 		c.globals++
 	}
 	c.branches += int64(len(next.Branches) - len(state.Branches))
@@ -184,11 +181,11 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 
 	if b.Finish != nil {
 		c.due.move(t, 0)
-		c.idIndex.remove(t, id/idWidth)
+		c.idIndex.remove(t, bucketOf(id))
 		delete(c.live[shardOf(id)], id)
 		c.globals--
 		c.usage.drop(t)
-		c.tombstones.add(id, *b.Finish)
+		c.tombstones.add(id, *b.Finish, c.clock)
 		if hook != nil {
 			hook.Finished(state, b)
 		}

@@ -266,7 +266,7 @@ func readContent(r io.Reader) (*content, error) {
 		return nil, err
 	}
 
-	in.readCohorts(&c.tombstones)
+	in.readCohorts(&c.tombstones, c.clock)
 	if version == snapshotVersionWithNotes {
 		c.notes = in.notes(&c.idempotencyKeys)
 	}
@@ -308,7 +308,7 @@ func (c *content) restore(state *storage.State) error {
 	c.lock(t, whole.Add)
 	c.usage.add(t, whole)
 	c.live[shardOf(id)][id] = t
-	c.idIndex.insert(t, id/idWidth)
+	c.idIndex.insert(t, bucketOf(id))
 	c.globals++
 	c.branches += int64(len(state.Branches))
 	c.due.move(t, state.Global.DueAt)
@@ -424,22 +424,22 @@ func (r *snapshotReader) state(n uint64) *storage.State {
 }
 
 // readCohorts decodes the list of cohorts, and adds them to stones.
-func (r *snapshotReader) readCohorts(stones *tombstones) {
+func (r *snapshotReader) readCohorts(stones *tombstones, clock int64) {
 	for {
 		count := r.uvarint()
 		if count == 0 || r.err != nil {
 			return
 		}
-		g := r.cohort(count)
+		g := r.cohort(stones, count)
+		g.addedAt = clock
 		stones.cohorts = append(stones.cohorts, g)
 		stones.count += g.count
-		stones.updateHighest(len(stones.cohorts) - 1)
 	}
 }
 
 // cohort decodes a cohort of n tombstones.
-func (r *snapshotReader) cohort(n uint64) *cohort {
-	g := newCohort(r.varint())
+func (r *snapshotReader) cohort(stones *tombstones, n uint64) *cohort {
+	g := stones.newCohort(r.varint())
 	if r.err != nil {
 		return g
 	}

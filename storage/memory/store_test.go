@@ -250,7 +250,7 @@ func TestSnapshotLetsBatchesInBetween(t *testing.T) {
 }
 
 func TestSnapshotLetsBatchesInBetweenTombstones(t *testing.T) {
-	g := newCohort(1)
+	g := new(tombstones).newCohort(1)
 	for id := range int64(10 * tombstonesPerYield) {
 		g.add(id+1, protocol.StatusCommitted)
 	}
@@ -288,7 +288,7 @@ func TestBeginUnderAnotherCoordinatorsID(t *testing.T) {
 func TestTombstonesAreCapped(t *testing.T) {
 	stones := tombstones{cap: 10}
 	for id := int64(1); id <= 12; id++ {
-		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: id * cohortMillis})
+		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: id * cohortMillis}, id)
 	}
 	assert.Equal(t, 10, stones.count)
 	assert.Zero(t, stones.find(2), "the oldest must go first")
@@ -303,26 +303,30 @@ func TestTombstonesAreCapped(t *testing.T) {
 func TestTheLatestOutcomesStay(t *testing.T) {
 	stones := tombstones{cap: 1000}
 	for id := int64(1); id <= 2000; id++ {
-		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 6*3_600_000 + id*100})
+		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 6*3_600_000 + id*100}, id)
 	}
 	for id := int64(2001); id <= 2200; id++ {
-		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 180_000 + id*100})
+		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 180_000 + id*100}, id)
 		require.Equal(t, protocol.StatusCommitted, stones.find(id))
 	}
 	require.Equal(t, protocol.StatusCommitted, stones.find(2001))
 }
 
-// A new leader may issue lower ids than the previous leader, if its node number is lower. Its outcomes still count as
-// the latest.
-func TestTheLatestOutcomesStayWithAnotherLeader(t *testing.T) {
-	stones := tombstones{cap: 1000}
-	for n := int64(1); n <= 2000; n++ {
-		id := 9<<storage.SequenceBits | n
-		if n > 1500 {
-			id = 2<<storage.SequenceBits | n
-		}
-		stones.add(id, storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: n * 100})
-		require.Equal(t, protocol.StatusCommitted, stones.find(id))
+// Encrypted ids spread over the buckets of the index, beside the plain ids of Seata and of older nodes.
+func TestScanOrdersEncryptedAndPlainIDs(t *testing.T) {
+	const plain, worker = 1 << storage.EncryptedBits, 1 << storage.SequenceBits
+	ids := []int64{5, 1<<41 - 1, 1 << 41, plain - 1, plain, plain + 5000, worker + 9, worker + 1<<45, worker + plain + 1}
+	s := New()
+	for _, id := range slices.Backward(ids) {
+		require.NoError(t, s.Apply(t.Context(), begin(id, 1, 0)))
+	}
+	for i, after := range ids[:len(ids)-1] {
+		var got []int64
+		require.NoError(t, s.Scan(t.Context(), after, func(state storage.State) bool {
+			got = append(got, state.Global.ID)
+			return true
+		}))
+		require.Equal(t, ids[i+1:], got)
 	}
 }
 
@@ -330,7 +334,7 @@ func TestTombstonesKeepEveryOutcome(t *testing.T) {
 	stones := tombstones{cap: 1 << 30}
 	const n = cohortCap + 1000 // enough for a second cohort with the same expiry time
 	for id := int64(1); id <= n; id++ {
-		stones.add(id<<22, storage.Tombstone{Outcome: protocol.GlobalStatus(1 + id%15), ExpiresAt: 1})
+		stones.add(id<<22, storage.Tombstone{Outcome: protocol.GlobalStatus(1 + id%15), ExpiresAt: 1}, id)
 	}
 	require.Len(t, stones.cohorts, 2)
 	for id := int64(1); id <= n; id++ {

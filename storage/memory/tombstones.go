@@ -28,9 +28,11 @@ type tombstones struct {
 	cohorts []*cohort // cohorts is sorted by expiresAt. Among cohorts with the same time, only the last can have room.
 	count   int
 	cap     int
+	filter  *idFilter // for the next cohort
 }
 
-func (t *tombstones) add(id int64, stone storage.Tombstone) {
+// add adds a tombstone. now is the store's clock.
+func (t *tombstones) add(id int64, stone storage.Tombstone, now int64) {
 	expiresAt := (stone.ExpiresAt + cohortMillis - 1) / cohortMillis * cohortMillis // rounded up
 
 	// Find the last cohort that does not expire later, and insert a new cohort after it if it is not suitable.
@@ -41,39 +43,39 @@ func (t *tombstones) add(id int64, stone storage.Tombstone) {
 	suitable := i >= 0 && t.cohorts[i].expiresAt == expiresAt && t.cohorts[i].count != cohortCap
 	if !suitable {
 		i++
-		t.cohorts = slices.Insert(t.cohorts, i, newCohort(expiresAt))
+		t.cohorts = slices.Insert(t.cohorts, i, t.newCohort(expiresAt))
 	}
 
 	if t.cohorts[i].shared {
 		t.cohorts[i] = t.cohorts[i].clone()
 	}
 	t.cohorts[i].add(id, stone.Outcome)
-	t.updateHighest(i)
+	t.cohorts[i].addedAt = now
 	t.count++
 	if t.count > t.cap {
 		t.drop(t.oldest())
 	}
 }
 
-// updateHighest updates cohort.highest, starting at index from, after ids were added to that cohort.
-func (t *tombstones) updateHighest(from int) {
-	highest := int64(0)
-	if from > 0 {
-		highest = t.cohorts[from-1].highest
+// newCohort returns an empty cohort, which the caller adds to t.
+func (t *tombstones) newCohort(expiresAt int64) *cohort {
+	if t.filter == nil || t.filter.full() {
+		t.filter = newIDFilter(max(t.count/4, cohortMinSlots))
 	}
-	for _, g := range t.cohorts[from:] {
-		highest = max(highest, g.maxID)
-		if g.highest >= highest {
-			return
-		}
-		g.highest = highest
-	}
+	g := &cohort{expiresAt: expiresAt, filter: t.filter}
+	g.alloc(cohortMinSlots)
+	return g
 }
 
 // find returns the outcome of transaction id, or StatusUnKnown.
 func (t *tombstones) find(id int64) protocol.GlobalStatus {
-	for i := len(t.cohorts) - 1; i >= 0 && id <= t.cohorts[i].highest; i-- {
-		if outcome := t.cohorts[i].find(id); outcome != protocol.StatusUnKnown {
+	var ruledOut *idFilter
+	for _, g := range slices.Backward(t.cohorts) {
+		if g.filter == ruledOut || !g.filter.mayHave(id) {
+			ruledOut = g.filter
+			continue
+		}
+		if outcome := g.find(id); outcome != protocol.StatusUnKnown {
 			return outcome
 		}
 	}
@@ -95,9 +97,7 @@ func (t *tombstones) drop(i int) {
 // first: after the retention time has been shortened, the newest tombstones expire first.
 func (t *tombstones) oldest() (index int) {
 	for i, g := range t.cohorts {
-		latest := t.cohorts[index].latest
-		isOlder := g.latest != latest && storage.LaterID(g.latest, latest) == latest
-		if isOlder {
+		if g.addedAt < t.cohorts[index].addedAt {
 			index = i
 		}
 	}
@@ -122,25 +122,13 @@ type cohort struct {
 	expiresAt int64
 	shared    bool // a snapshot reads it, so copy it before a change
 	count     int
-	// minID and maxID make most searches unnecessary. Ids grow with time, so a new id is outside the range of all older
-	// cohorts.
-	minID, maxID int64
-	// latest is the most recently issued id in the cohort, regardless of which node issued it (see storage.LaterID).
-	latest int64
-	// highest is an upper bound of the ids in this cohort and in all cohorts before it, which lets a search stop early.
-	// It is not lowered when a cohort is dropped.
-	highest  int64
-	ids      []int64 // 0 marks a free slot; the length is a power of two
-	outcomes []protocol.GlobalStatus
+	addedAt   int64     // the store's clock when the latest tombstone was added, or later
+	filter    *idFilter // has all ids of the cohort; a snapshot does not read it
+	ids       []int64   // 0 marks a free slot; the length is a power of two
+	outcomes  []protocol.GlobalStatus
 }
 
 const cohortMinSlots = 64
-
-func newCohort(expiresAt int64) *cohort {
-	g := &cohort{expiresAt: expiresAt}
-	g.alloc(cohortMinSlots)
-	return g
-}
 
 func (g *cohort) alloc(slots int) {
 	g.ids = make([]int64, slots)
@@ -158,10 +146,10 @@ func (g *cohort) slot(id int64) int {
 }
 
 func (g *cohort) find(id int64) protocol.GlobalStatus {
-	if g.count == 0 || id < g.minID || id > g.maxID {
-		return protocol.StatusUnKnown
+	if i := g.slot(id); g.ids[i] != 0 {
+		return g.outcomes[i]
 	}
-	return g.outcomes[g.slot(id)]
+	return protocol.StatusUnKnown
 }
 
 func (g *cohort) add(id int64, outcome protocol.GlobalStatus) {
@@ -174,12 +162,8 @@ func (g *cohort) add(id int64, outcome protocol.GlobalStatus) {
 			}
 		}
 	}
-	if g.count == 0 || id < g.minID {
-		g.minID = id
-	}
-	g.maxID = max(g.maxID, id)
-	g.latest = storage.LaterID(g.latest, id)
 	g.count++
+	g.filter.add(id)
 	g.set(id, outcome)
 }
 

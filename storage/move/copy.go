@@ -277,7 +277,7 @@ func (c *copier) copyOutcomes(ctx context.Context, total int64) error {
 // copiedNotes lists the kinds of notes that are copied, each with its name for error messages.
 var copiedNotes = []struct{ kind, name string }{
 	{storage.NoteGroup, "transaction group"}, {storage.NoteAudit, "record of an operator's action"},
-	{storage.NotePeople, "list of accounts"}, {storage.NoteToken, "access token"},
+	{storage.NotePeople, "list of accounts"}, {storage.NoteToken, "access token"}, {storage.NoteIDKey, "key of the transaction ids"},
 }
 
 func (c *copier) copyNotes(ctx context.Context) error {

@@ -40,7 +40,8 @@ func (w *world) startCoordinator() {
 	ctx := context.Background()
 	w.coordinatorStops = make(chan struct{})
 	c, err := coordinator.New(ctx, coordinator.Config{
-		Store: observedStore{w.store, w}, Sole: true, Dispatcher: dispatcher{w, w.coordinatorStops}, Recorder: w.history, Address: "tc:8091",
+		Store: observedStore{w.store, w}, Sole: true, IDKey: new([16]byte),
+		Dispatcher: dispatcher{w, w.coordinatorStops}, Recorder: w.history, Address: "tc:8091",
 		Machine: txn.Machine{RetryMaxMillis: w.plan.retryMax.Milliseconds()},
 	})
 	if err != nil {

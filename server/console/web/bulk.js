@@ -91,7 +91,7 @@ async function load(job, query) {
       if (!hasCode(error, "not_found")) throw error;
     }
   });
-  job.items.sort((a, b) => a.seen.xid.localeCompare(b.seen.xid));
+  job.items.sort((a, b) => Date.parse(a.seen.began ?? "") - Date.parse(b.seen.began ?? ""));
   job.action = actions.find((action) => job.items.some((item) => offer(item, action))) ?? job.action;
 }
 

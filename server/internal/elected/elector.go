@@ -131,7 +131,7 @@ func (e *Elector) follow() {
 		e.logger.Info("this node is the active one", "epoch", standing.Term.Epoch)
 	}
 	if e.sharedTerm == nil && standing.Shared {
-		e.sharedTerm = &SharedTerm{Store: e.store, ended: make(chan struct{})}
+		e.sharedTerm = &SharedTerm{Movable: e.store, ended: make(chan struct{})}
 		e.logger.Warn("a coordinator without store.elect uses the store, so no node is elected, and queries lock their rows")
 	}
 	e.store.TakeAllWork(e.term != nil)
@@ -254,7 +254,7 @@ func (e *Elector) Leave(ctx context.Context) error {
 // SharedTerm is a period in which each node decides for its own clients, and uses the store as if there were no
 // election. It implements lead.Term.
 type SharedTerm struct {
-	storage.Store
+	storage.Movable
 	ended chan struct{}
 }
 

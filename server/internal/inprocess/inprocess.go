@@ -81,6 +81,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	cfg := coordinator.Config{
 		Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: hazardRecorder, Aliases: registry.Aliases,
 		NoteTables: registry.NoteTables, HasClientWithoutReceipts: registry.HasClientWithoutReceipts,
+		IDKey: new([16]byte), // Hooks may wrap the store, which hides its notes.
 	}
 	if hooks.Configure != nil {
 		hooks.Configure(&cfg)
