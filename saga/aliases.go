@@ -177,6 +177,9 @@ var (
 	ErrUndoRequested = sagalog.ErrUndoRequested
 	// ErrClosed means that the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = driver.ErrClosed
+	// ErrInTransaction means that a saga was to be started or signalled inside a global transaction, whose rollback
+	// would not undo that.
+	ErrInTransaction = driver.ErrInTransaction
 	// ErrNoService means that a state names a service that this engine does not have.
 	ErrNoService = driver.ErrNoService
 	// ErrFault means that the state machine has a mistake, such as an expression that cannot be evaluated. The saga has

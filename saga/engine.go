@@ -170,8 +170,8 @@ func (e *Engine) StartAsync(ctx context.Context, name string, params map[string]
 // once.
 //
 // The error is [ErrEnded] if the saga has ended or is being undone. A saga can also end after the signal was accepted,
-// without ever waiting for it. The signal is then passed to [Flow.OnUnreadSignal]. If that handler is not set, the
-// engine logs a warning, and [Engine.List] shows the signal.
+// without ever waiting for it. The signal is then passed to [Flow.OnUnreadSignal]. If that handler is not set, it
+// waits for [Engine.Settle]. Inside a global transaction, the error is [ErrInTransaction].
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	return e.code.Signal(ctx, id, name, payload, o)
 }

@@ -25,23 +25,26 @@ type Flow[In, Out any] struct {
 	Timeout time.Duration
 	// OnUnreadSignal is called for each signal that was accepted for a saga, if the saga ended without receiving it. An
 	// example is a payment that arrives just after the wait for it has expired, and has to be refunded. A signal also
-	// counts as unread if the saga received it, but was stopped by Compensate or its timeout before another step with
-	// an undo began.
+	// counts as unread if the saga received it, and then failed before any step had done work. If Compensate or the timeout
+	// stops the saga, only steps with an undo count.
 	//
 	// The function is called at least once, in any process that has registered the flow, and is retried until it
 	// returns nil. It may also be called for a signal whose sender got ErrEnded. So it must be idempotent. If a saga's calls
 	// take more than a second, those for other sagas run beside them.
 	//
-	// If OnUnreadSignal is nil, the engine logs a warning, and [Engine.List] shows the signal. Set it before Register.
+	// A nested flow without OnUnreadSignal and HandBack uses those of its outer flow. Without any handler, the signal stays in
+	// the log for an operator: see [Engine.Settle]. Set it before Register.
 	OnUnreadSignal func(ctx context.Context, s UnreadSignal) error
 	// HandBack names the signals, such as "paid", that go to OnUnreadSignal whenever the saga is undone after it has
-	// received them, unless a step with an undo began after them. That includes a function that rejects the payment.
+	// received them, unless a step with an undo began after them. The signals that it does not name, such as "cancel", need
+	// no refund.
 	//
-	// If HandBack is nil, the engine logs a warning in these cases, and lists the signal in Summary.UncoveredSignals.
-	// Otherwise, the signals that it does not name, such as "cancel", are not reported. Set it before Register.
+	// If HandBack is nil and a step without an undo has run after a signal, that step may have refunded the signal. It then
+	// stays in the log for an operator, in Summary.UncoveredSignals. Set it before Register.
 	HandBack []string
-	// InheritSignals lets the flow, when it runs nested, receive the signals that are sent to its outermost saga. An inherited
-	// signal is handed back to this flow's OnUnreadSignal. Set it before Register.
+	// InheritSignals makes a nested flow receive the signals of its outermost saga even where they may be meant for another
+	// saga: if the flow calls Context.ID, runs twice at the same time, or waits for the same name as another saga. The first
+	// wait then gets the signal. Set it before Register.
 	InheritSignals bool
 	name, version  string
 	fn             func(c *Context, in In) (Out, error)
@@ -186,6 +189,7 @@ func decodeResult[Out any](e *Engine, s *Saga, err error) (Out, error) {
 }
 
 // Start starts a saga, and returns when it is in the log. With a BusinessKey it is safe to retry after an error.
+// Inside a global transaction, the error is [ErrInTransaction].
 func (f *Flow[In, Out]) Start(ctx context.Context, e *Engine, in In, o StartOptions) (*Started[Out], error) {
 	text, err := code.JSON(in)
 	if err != nil {

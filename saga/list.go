@@ -40,6 +40,19 @@ func (e *Engine) EarlySignals(ctx context.Context) ([]UnreadSignal, error) {
 	return store.EarlySignals(ctx, e.driver.Tenant)
 }
 
+// Settle records that you have dealt with what an ended saga has left open: its steps in doubt, and its unread and
+// uncovered signals. Until then the saga stays in the log, and [Engine.List] finds it with Filter.Unsettled. Settle returns
+// the saga's Summary from before the call.
+func (e *Engine) Settle(ctx context.Context, id string) (Summary, error) {
+	store, ok := e.driver.Store.(interface {
+		Settle(ctx context.Context, id string) (Summary, error)
+	})
+	if !ok {
+		return Summary{}, fmt.Errorf("saga: a %T cannot settle sagas; it must have the method Settle of sagalog.SQL", e.driver.Store)
+	}
+	return store.Settle(ctx, id)
+}
+
 func (e *Engine) lister() (sagalog.Lister, error) {
 	store, ok := e.driver.Store.(sagalog.Lister)
 	if !ok {

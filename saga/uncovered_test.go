@@ -34,6 +34,11 @@ func (d *deployment) prepaid() *textFlow {
 			return "", saga.Halt(errors.New("suspicious"))
 		case cents == 3:
 			return "sold", nil
+		case cents == 6:
+			panic("bug")
+		case cents == 7:
+			_, _ = saga.Step(c, "check or refund", func(context.Context) (int, error) { return 0, nil }, nil)
+			return "", errors.New("refused")
 		}
 		c.Sleep(2 * time.Second)
 		_, err = saga.Step(c, "accept", func(context.Context) (int, error) {
@@ -46,8 +51,7 @@ func (d *deployment) prepaid() *textFlow {
 	})
 }
 
-// beginWaiting starts a saga, and lets it reach its first wait. A saga that is still starting can receive a signal and
-// hand it back before Signal has returned, and the sender then gets ErrEnded.
+// beginWaiting starts a saga, and lets it reach its first wait.
 func (n *instance) beginWaiting(flow *textFlow, key string) string {
 	id := n.begin(flow, key)
 	synctest.Wait()
@@ -62,18 +66,17 @@ func (s slowWrites) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, b)
 }
 
-func TestASenderRefundsAPaymentThatIsHandedBackWhileItIsSent(t *testing.T) {
+func TestASignalThatIsHandedBackWhileItIsSentCountsAsReceived(t *testing.T) {
 	onLocalStores(t, func(t *testing.T, d *deployment) {
 		flow := d.prepaid()
-		flow.HandBack = []string{"paid"}
 		flow.OnUnreadSignal = func(context.Context, saga.UnreadSignal) error { return errors.New("unavailable") }
 		a := d.open("a", flow)
 		id := a.beginWaiting(flow, "order")
 		sender := openEngine(t, saga.Config{Store: slowWrites{a.log()}, Logger: quiet()})
 
-		require.ErrorIs(t, sender.Signal(t.Context(), id, "paid", 1, saga.SignalOptions{}), saga.ErrEnded)
+		require.NoError(t, sender.Signal(t.Context(), id, "cancel", "too slow", saga.SignalOptions{}), "it has cancelled the order")
 		elapse(20 * time.Second)
-		assert.Empty(t, a.list(saga.Filter{UnreadSignals: true}), "the payment belongs to its sender again")
+		assert.Len(t, a.list(saga.Filter{UnreadSignals: true}), 1, "it still waits for the handler")
 		assert.Empty(t, a.list(saga.Filter{UncoveredSignals: true}))
 	})
 }
@@ -83,8 +86,9 @@ func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 		payment    any
 		compensate bool
 	}{
-		"wrong amount": {1, false}, "step not done": {4, false}, "payload does not decode": {4.99, false},
+		"wrong amount": {1, false}, "step not done": {4, false},
 		"undone after a halt": {2, true}, "undone after a success": {3, true}, "interrupted": {5, true},
+		"panic": {6, false}, "after a step without an undo": {7, false},
 	} {
 		for _, mode := range []string{"no handler", "handler", "HandBack"} {
 			t.Run(name+"/"+mode, func(t *testing.T) {
@@ -109,12 +113,12 @@ func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 					listed := a.list(saga.Filter{UncoveredSignals: true})
 					assert.Empty(t, a.list(saga.Filter{UnreadSignals: true}))
 					assert.Equal(t, len(listed), d.logged.count(uncoveredWarning))
-					if mode == "HandBack" || (mode == "handler" && name == "interrupted") {
+					if mode == "HandBack" || (mode == "handler" && name != "after a step without an undo") {
 						assert.Equal(t, []string{fmt.Sprint("unread order ", c.payment)}, d.called())
 						assert.Empty(t, listed)
 						return
 					}
-					assert.Empty(t, d.called(), "the program may refund by itself")
+					assert.Empty(t, d.called(), "there is no handler, or the step may have refunded it")
 					require.Len(t, listed, 1)
 					assert.Equal(t, "paid", listed[0].UncoveredSignals[0].Name)
 					assert.Equal(t, fmt.Sprint(c.payment), string(listed[0].UncoveredSignals[0].Payload))
@@ -122,6 +126,32 @@ func TestAReceivedPaymentIsHandedBackOrListed(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAPaymentThatDoesNotDecodeStaysUnread(t *testing.T) {
+	onSQLite(t, func(t *testing.T, d *deployment) {
+		flow := d.handleUnread(saga.Code("patient", "1", func(c *saga.Context, _ string) (string, error) {
+			for {
+				if cents, err := saga.Await[int](c, "paid", 0); err == nil {
+					return fmt.Sprint(cents), nil
+				}
+			}
+		}))
+		a := d.open("a", flow)
+		id := a.beginWaiting(flow, "order")
+		require.NoError(t, a.Signal(t.Context(), id, "paid", 4.99, saga.SignalOptions{}))
+		elapse(5 * time.Second)
+		a.shutDown()
+
+		b := d.open("b", flow)
+		b.pay("order", 499, "second payment")
+		elapse(time.Minute)
+		b.succeeds(flow, id, "499")
+		assert.Equal(t, []string{"unread order 4.99"}, d.called())
+		ended, err := b.Get(t.Context(), id)
+		require.NoError(t, err)
+		assert.Len(t, ended.States, 4, "two signals, and one wait for each")
+	})
 }
 
 func TestACancellationOrARefundedPaymentIsNotHandedBack(t *testing.T) {
@@ -181,21 +211,23 @@ func TestNestedSagasShareTheSignalsOfTheirOrder(t *testing.T) {
 
 func TestANestedPaymentIsRefundedOnce(t *testing.T) {
 	for name, c := range map[string]struct {
-		inherits, accepts bool
-		want              []string
-		warnings          int
+		nestedHandler, accepts bool
+		want                   []string
 	}{
-		"by the order's undo":         {true, true, []string{"accept", "refund"}, 0},
-		"by the nested flow":          {true, false, []string{"unread order 70"}, 0},
-		"as unread, if not inherited": {false, false, []string{"unread order 70"}, 1},
+		"by the order's undo":    {true, true, []string{"accept", "refund"}},
+		"by the nested handler":  {true, false, []string{"unread order 70"}},
+		"by the order's handler": {false, false, []string{"unread order 70"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onLocalStores(t, func(t *testing.T, d *deployment) {
-				nested := d.handleUnread(checkout())
-				nested.InheritSignals = c.inherits
-				nested.HandBack = []string{"paid"}
+				nested := checkout()
+				if c.nestedHandler {
+					d.handleUnread(nested)
+				}
+				var received string
 				order := d.handleUnread(saga.Code("outer", "1", func(ctx *saga.Context, _ string) (string, error) {
-					if _, err := nested.Call(ctx, ""); err == nil && c.accepts {
+					received, _ = nested.Call(ctx, "")
+					if c.accepts {
 						_, _ = saga.Step(ctx, "accept", d.action("accept"), d.undo("refund"))
 					}
 					return "", errors.New("out of stock")
@@ -204,9 +236,72 @@ func TestANestedPaymentIsRefundedOnce(t *testing.T) {
 				a.beginWaiting(order, "order")
 				a.pay("order", 70, "payment")
 				elapse(30 * time.Second)
+				assert.Equal(t, "70", received)
 				assert.Equal(t, c.want, d.called())
-				assert.Equal(t, c.warnings, d.logged.count("InheritSignals"))
 				assert.Empty(t, a.list(saga.Filter{UncoveredSignals: true}))
+			})
+		})
+	}
+}
+
+func TestAnotherReplicaPassesANestedPaymentToTheOuterHandler(t *testing.T) {
+	onSQLite(t, func(t *testing.T, d *deployment) {
+		nested := checkout()
+		order := saga.Code("outer", "1", func(c *saga.Context, _ string) (string, error) {
+			_, _ = nested.Call(c, "")
+			_, _ = saga.Step(c, "check", func(context.Context) (int, error) { return 0, nil }, nil)
+			return "", errors.New("refused")
+		})
+		order.HandBack = []string{"paid"}
+		order.OnUnreadSignal = func(context.Context, saga.UnreadSignal) error { return errors.New("unavailable") }
+		a := d.open("a", order, nested)
+		a.beginWaiting(order, "order")
+		a.pay("order", 70, "payment")
+		elapse(5 * time.Second)
+		a.kill()
+
+		d.open("b", d.handleUnread(order), nested)
+		elapse(time.Minute)
+		assert.Equal(t, []string{"unread order 70"}, d.called())
+	})
+}
+
+func TestANestedSagaLeavesASignalThatMayBeMeantForAnother(t *testing.T) {
+	plain := checkout()
+	addressable := saga.Code("addressable", "1", func(c *saga.Context, _ string) (string, error) {
+		_ = c.ID()
+		cents, err := saga.Await[int](c, "paid", 10*time.Second)
+		return fmt.Sprint(cents), err
+	})
+	for name, c := range map[string]struct {
+		nested      []*textFlow
+		waitsBeside bool
+	}{
+		"it has its own address":          {nested: []*textFlow{addressable}},
+		"the outer saga waits beside it":  {nested: []*textFlow{plain}, waitsBeside: true},
+		"its flow runs twice at one time": {nested: []*textFlow{plain, plain}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onLocalStores(t, func(t *testing.T, d *deployment) {
+				order := saga.Code("outer", "1", func(ctx *saga.Context, _ string) (string, error) {
+					g := ctx.Group()
+					for _, flow := range c.nested {
+						g.Go(func(ctx *saga.Context) error {
+							_, err := flow.Call(ctx, "")
+							assert.ErrorContains(t, err, saga.ErrNoSignal.Error())
+							return nil
+						})
+					}
+					if !c.waitsBeside {
+						_ = g.Wait()
+					}
+					cents, err := saga.Await[int](ctx, "paid", time.Minute)
+					return fmt.Sprint(cents), err
+				})
+				a := d.open("a", order, plain, addressable)
+				id := a.beginWaiting(order, "order")
+				a.pay("order", 70, "payment")
+				a.succeeds(order, id, "70")
 			})
 		})
 	}
@@ -215,7 +310,6 @@ func TestANestedPaymentIsRefundedOnce(t *testing.T) {
 func TestANestedPaymentIsListedUnderTheKeyOfItsOrder(t *testing.T) {
 	onLocalStores(t, func(t *testing.T, d *deployment) {
 		nested := checkout()
-		nested.InheritSignals = true
 		order := saga.Code("outer", "1", func(c *saga.Context, _ string) (string, error) {
 			_, _ = nested.Call(c, "")
 			return "", errors.New("out of stock")

@@ -17,10 +17,11 @@ func newSagaCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "saga",
 		Short: "List sagas, stop their retries, and check, draw and run state machines",
-		Long: `saga has two groups of commands. list, stop and tables work on the saga log in a
-service's database, and need no coordinator: list shows the sagas, and stop ends the
-retries of a failed compensation. validate, graph and run work with state machines in
-Seata's JSON language, including those that Seata's designer saves. See docs/state-machines.md.`,
+		Long: `saga has two groups of commands. list, stop, settle and tables work on the saga log in a
+service's database, and need no coordinator: list shows the sagas, stop ends the retries
+of a failed compensation, and settle closes an ended saga's open questions. validate,
+graph and run work with state machines in Seata's JSON language, including those that
+Seata's designer saves. See docs/state-machines.md.`,
 		Example: `  qiao saga list --driver sqlite --dsn saga.db --state undo-failed
   qiao saga stop 019b7502c3a81f4e6d20b95c7a --driver sqlite --dsn saga.db
   qiao saga validate order.json
@@ -31,7 +32,7 @@ Seata's JSON language, including those that Seata's designer saves. See docs/sta
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newSagaValidateCommand(), newSagaGraphCommand(), newSagaRunCommand(), newSagaTablesCommand(),
-		newSagaListCommand(), newSagaStopCommand())
+		newSagaListCommand(), newSagaStopCommand(), newSagaSettleCommand())
 	return cmd
 }
 

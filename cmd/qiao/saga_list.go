@@ -67,6 +67,7 @@ The note "retrying" means that the service's engines retry a failed compensation
 A step is in doubt if it failed with an unknown outcome and was not undone, although
 its saga succeeded. A signal is unread if its saga ended without receiving it. It is
 uncovered if its saga received it, and was undone before another step with an undo began.
+--unsettled shows the sagas with any of these, which stay until "qiao saga settle".
 --unread-signals also shows the signals that were sent to a business key and still
 wait for their saga to start, unless you give --state, --name or --in-doubt.
 
@@ -103,6 +104,7 @@ wait for their saga to start, unless you give --state, --name or --in-doubt.
 	flags.BoolVar(&filter.InDoubt, "in-doubt", false, "only succeeded sagas that have steps in doubt")
 	flags.BoolVar(&filter.UnreadSignals, "unread-signals", false, "only sagas that have unread signals, and show those signals")
 	flags.BoolVar(&filter.UncoveredSignals, "uncovered-signals", false, "only undone sagas that had received signals which no undo covers, and show those signals")
+	flags.BoolVar(&filter.Unsettled, "unsettled", false, "only sagas with steps in doubt, or unread or uncovered signals, and show those signals")
 	flags.IntVar(&limit, "limit", 50, "show at most this `number` of sagas, and of waiting signals")
 	flags.BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
@@ -210,10 +212,10 @@ func printSagas(out *strings.Builder, sagas []sagalog.Summary, filter sagalog.Fi
 	for i, row := range rows[1:] {
 		out.WriteString(row)
 		var signals []sagalog.Signal
-		if filter.UnreadSignals {
+		if filter.UnreadSignals || filter.Unsettled {
 			signals = sagas[i].UnreadSignals
 		}
-		if filter.UncoveredSignals {
+		if filter.UncoveredSignals || filter.Unsettled {
 			signals = append(signals, sagas[i].UncoveredSignals...)
 		}
 		for _, signal := range signals {

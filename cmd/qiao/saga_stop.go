@@ -42,12 +42,7 @@ After stop has succeeded, no attempt begins until the service calls Compensate a
 It also succeeds if no retries were scheduled. It fails if a coordinator retries the
 compensation; "qiao tx stop" stops those retries.`,
 		Example: `  qiao saga stop 019b7502c3a81f4e6d20b95c7a --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return usageError{errors.New("want the ID of one saga; `qiao saga list` shows the IDs")}
-			}
-			return nil
-		},
+		Args:    oneSagaID,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if timeout <= 0 {
 				return usageError{fmt.Errorf("--timeout %s: want more than 0", timeout)}
@@ -69,6 +64,17 @@ compensation; "qiao tx stop" stops those retries.`,
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "how long to wait for an attempt that is in progress")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
+}
+
+func oneSagaID(_ *cobra.Command, args []string) error {
+	if len(args) != 1 {
+		return usageError{errors.New("want the ID of one saga; `qiao saga list` shows the IDs")}
+	}
+	return nil
+}
+
+func sagaNotFound(id string) error {
+	return fmt.Errorf("saga %q is %w; `qiao saga list --key KEY` finds the ID for a business key", id, sagalog.ErrNotFound)
 }
 
 // stopSagaRetries stops the retries of a saga within the timeout. If it has to wait, it writes a line to progress.
@@ -115,7 +121,7 @@ func readSagaState(ctx context.Context, cfg sagalog.Config, id string, timeout t
 	defer cancel()
 	log, _, err := sagalog.Read(ctx, cfg, id)
 	if errors.Is(err, sagalog.ErrNotFound) {
-		return "", fmt.Errorf("saga %q is %w; `qiao saga list --key KEY` finds the ID for a business key", id, sagalog.ErrNotFound)
+		return "", sagaNotFound(id)
 	}
 	if err != nil {
 		return "", err

@@ -18,7 +18,10 @@ import (
 type Context struct{ co *coroutine }
 
 // ID returns the saga's ID. With a coordinator, it is the XID.
-func (c *Context) ID() string { return c.co.run.inst.ID }
+func (c *Context) ID() string {
+	c.co.run.knowsID.Store(true)
+	return c.co.run.inst.ID
+}
 
 // Now returns the time of the saga's last event, such as the end of a step. Unlike time.Now, it returns the same time
 // in a replay.
@@ -62,6 +65,8 @@ type command struct {
 	value string
 	// launched is true once call has been started. It is reset when a retry is scheduled.
 	launched bool
+	// hasTwin is true if the command calls a nested saga while another command calls the same flow.
+	hasTwin bool
 	// mayHaveRun is true if the call may already have done its work, in an earlier run or in an attempt with an unknown
 	// outcome. A later failure then cannot prove that nothing was done.
 	mayHaveRun bool

@@ -296,7 +296,7 @@ func (r *run) startNested(ctx context.Context, cmd *command, key, in string) com
 		return completion{fatal: err}
 	}
 
-	nested := r.newNestedRun(p, inst, nil)
+	nested := r.newNestedRun(p, inst, nil, cmd.hasTwin)
 	nested.startedSaga = true
 	if err := nested.execute(ctx); err != nil {
 		return completion{fatal: err}
@@ -348,7 +348,7 @@ func (r *run) restartNested(ctx context.Context, nested *run, b *machine.Batch) 
 	if err := r.Log().Write(ctx, b); err != nil {
 		return nil, err
 	}
-	nested = r.newNestedRun(nested.program, nested.inst, nested.history.Rows())
+	nested = r.newNestedRun(nested.program, nested.inst, nested.history.Rows(), nested.hasTwin)
 	return nested, nested.execute(ctx)
 }
 
@@ -399,15 +399,16 @@ func (r *run) loadNested(ctx context.Context, cmd *command, key string) (*run, e
 	if err := r.e.checkRegistered(p, ids[0]); err != nil {
 		return nil, err
 	}
-	return r.newNestedRun(p, log.Instance, log.Rows), nil
+	return r.newNestedRun(p, log.Instance, log.Rows, cmd.hasTwin), nil
 }
 
 // newNestedRun returns a run for a nested saga, which inherits the transaction, the deadline and the undo requests of r.
-func (r *run) newNestedRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
-	nested := r.e.newRun(p, i, rows)
+func (r *run) newNestedRun(p *Program, i *machine.Instance, rows []*machine.Row, hasTwin bool) *run {
+	nested := r.e.newRun(p.within(r.program), i, rows)
 	nested.XID = r.XID
 	nested.Root = r.Root
 	nested.outermost = r.outermost
+	nested.hasTwin = hasTwin || r.hasTwin
 	nested.undoRequested = r.undoNested
 	nested.deadline = r.deadline
 	nested.timeout = r.timeout

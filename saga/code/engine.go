@@ -70,6 +70,8 @@ type Program struct {
 	// HandBack and InheritSignals are as in saga.Flow.
 	HandBack       []string
 	InheritSignals bool
+	// outerHandBack has the HandBack of the outer programs whose handler this nested program uses. See within.
+	outerHandBack []string
 	// id is the ID of the program's definition in the store.
 	id string
 }

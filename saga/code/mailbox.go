@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -35,6 +36,9 @@ func (e *Engine) SignalByKey(ctx context.Context, key, name string, payload any,
 func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any, o SignalOptions) (string, error) {
 	if key == "" {
 		return "", errors.New("the business key is empty")
+	}
+	if err := driver.RefuseInTransaction(ctx); err != nil {
+		return "", err
 	}
 	row, err := newSignal(name, payload, o)
 	if err != nil {

@@ -89,7 +89,10 @@ func (e *Engine) CheckHandler(ctx context.Context, i *machine.Instance, d sagalo
 	if unread, err := e.Store.Signals(ctx, e.signalAddresses(i)); len(unread) == 0 {
 		return err
 	}
-	p := e.programFor(d)
+	p, err := e.programOf(ctx, i, d)
+	if err != nil {
+		return err
+	}
 	if err := e.checkRegistered(p, i.ID); err != nil || p.OnUnreadSignal != nil {
 		return err
 	}

@@ -95,6 +95,10 @@ type run struct {
 	inbox map[string][]*machine.Row
 	// outermost is shared by a top-level saga and all its nested sagas.
 	outermost *outermostSaga
+	// knowsID is set once the function has called Context.ID. hasTwin is true if this saga, or a saga around it, runs beside
+	// another call of the same flow. See inherits.
+	knowsID atomic.Bool
+	hasTwin bool
 	// uncovered names the received signals that are neither covered nor handed back. They are logged at the saga's end.
 	uncovered []string
 
@@ -154,6 +158,7 @@ func (r *run) execute(ctx context.Context) error {
 	defer stopCalls()
 	// Coroutines, calls and nested sagas must not outlive the run.
 	defer func() {
+		r.outermost.awaited.Delete(r)
 		r.unwind()
 		stop()
 		for ; r.callsInFlight > 0; r.callsInFlight-- {
@@ -377,6 +382,7 @@ func (r *run) nextResults(ctx, callCtx context.Context) ([]*machine.Row, error) 
 		return nil, r.toChangedError(err)
 	}
 	for _, row := range rows {
+		r.setAsideIfUnreadable(row)
 		if err := r.checkLogged(r.openCommands[row.ServiceMethod]); err != nil {
 			return nil, err
 		}
@@ -411,6 +417,7 @@ func (r *run) nextCompletion(ctx, callCtx context.Context) (completion, error) {
 	if err := r.flush(ctx); err != nil {
 		return completion{}, err
 	}
+	r.outermost.awaited.Store(r, r.awaitedSignals()) // before a nested saga starts and looks for its signals
 	for {
 		r.launchDueCalls(ctx, callCtx)
 		end, err := r.await(ctx)
@@ -437,6 +444,7 @@ func (r *run) launchDueCalls(ctx, callCtx context.Context) {
 		}
 		if cmd.place.Kind == history.Child {
 			// A nested saga is not canceled through its context. It learns of an undo through undoNested.
+			cmd.hasTwin = r.isCalledTwice(cmd)
 			r.launch(ctx, cmd)
 		} else {
 			r.launch(callCtx, cmd)
@@ -488,9 +496,11 @@ func (r *run) record(ctx context.Context, end completion) error {
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
 		r.recordReceipt(row, s)
-		s.Status = machine.Succeeded
-		s.Ended = row.Ended
-		rows = append(rows, s)
+		if !r.setAsideIfUnreadable(row) {
+			s.Status = machine.Succeeded
+			s.Ended = row.Ended
+			rows = append(rows, s)
+		}
 	}
 	repeatedCallSucceeded := cmd.mayHaveRun && cmd.call != nil && row.Status == machine.Succeeded
 	if !repeatedCallSucceeded || r.ReportSuccess { // With ReportSuccess, every success is reported in any case.

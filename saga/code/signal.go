@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -43,6 +44,9 @@ func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o Sig
 }
 
 func (e *Engine) signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
+	if err := driver.RefuseInTransaction(ctx); err != nil {
+		return err
+	}
 	row, err := newSignal(name, payload, o)
 	if err != nil {
 		return err
@@ -156,13 +160,16 @@ func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew boo
 }
 
 // checkDelivered checks a signal for a saga that no longer accepts signals. It returns nil if the saga has received the
-// signal with this row ID, and otherwise ErrEnded.
+// signal with this row ID, even if it has since handed the signal back. Otherwise it returns ErrEnded.
 func (e *Engine) checkDelivered(ctx context.Context, id, rowID string) error {
 	log, err := e.Store.Load(ctx, id)
 	if err != nil {
 		return fmt.Errorf("the saga takes no more signals, and whether it has got this one is unknown: %w", err)
 	}
-	if slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.ID == rowID && r.Finished() }) {
+	showsReceipt := func(r *machine.Row) bool {
+		return r.ID == rowID && r.Finished() || history.ReceivedBy(r).RowID == rowID
+	}
+	if slices.ContainsFunc(log.Rows, showsReceipt) {
 		return nil
 	}
 	return ErrEnded

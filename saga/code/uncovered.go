@@ -10,13 +10,18 @@ import (
 )
 
 // A saga can receive a payment, and be undone before it begins the step whose undo would refund that payment. The signal
-// is then uncovered (see history.Uncovered). The engine either hands it back, by marking it as unread, or reports it. It
-// cannot always hand it back, because a function that has returned may have refunded it by itself.
+// is then uncovered (see history.Uncovered). The engine either hands it back, by marking it as unread, or leaves it to an
+// operator. It cannot always hand it back, because a later step without an undo may have refunded it.
+
+// handsBack reports whether the program asks for every uncovered signal with this name.
+func (p *Program) handsBack(name string) bool {
+	return slices.Contains(p.HandBack, name) || slices.Contains(p.outerHandBack, name)
+}
 
 // recordReceipt adds the values of history.Received to the output of a wait.
 func (r *run) recordReceipt(wait, signal *machine.Row) {
 	out := maps.Clone(wait.Output.(map[string]any))
-	if r.program.OnUnreadSignal != nil {
+	if r.program.OnUnreadSignal != nil || out[keyUnreadable] == true {
 		out[history.KeySignalRow] = signal.ID
 	}
 	if names := r.program.HandBack; names != nil && !slices.Contains(names, signal.Name) {
@@ -27,24 +32,44 @@ func (r *run) recordReceipt(wait, signal *machine.Row) {
 	}
 }
 
+// setAsideIfUnreadable reports whether a wait has ended with a signal whose payload did not decode. The function has not seen that
+// payload, so the signal stays unread, whatever becomes of the saga. No later wait gets it.
+func (r *run) setAsideIfUnreadable(wait *machine.Row) bool {
+	unreadable, _ := mapEntry[bool](wait.Output, keyUnreadable)
+	id := history.ReceivedBy(wait).RowID
+	if !unreadable || id == "" {
+		return false
+	}
+	r.outermost.unreadable.Store(id, true)
+	return true
+}
+
 // handBackSignals must be called before a saga is undone. It sets r.uncovered to the signals that it does not hand back.
 func (r *run) handBackSignals(ctx context.Context, interrupted bool) error {
-	waits, err := r.tree(ctx).Uncovered(&machine.Log{Instance: r.inst, Rows: r.history.Rows()})
+	log := &machine.Log{Instance: r.inst, Rows: r.history.Rows()}
+	waits, err := r.tree(ctx).Uncovered(log)
 	if err != nil {
 		return err
+	}
+	reported := r.inst.Status == machine.Failed && !r.inst.Ended.IsZero() // Compensate can restart a saga that has failed.
+	var unused []*machine.Row
+	if len(waits) > 0 && r.program.HandBack == nil && !reported {
+		unused, err = r.tree(ctx).Unused(log)
+		if err != nil {
+			return err
+		}
 	}
 	ids := map[string]bool{}
 	if interrupted { // Programs without HandBack rely on this, even if a nested saga has undone its own steps.
 		for _, wait := range r.history.Uncovered() {
-			if s := history.ReceivedBy(wait); s.RowID != "" && !slices.Contains(r.program.HandBack, s.Name) {
+			if s := history.ReceivedBy(wait); s.RowID != "" && !r.program.handsBack(s.Name) {
 				ids[s.RowID] = true
 			}
 		}
 	}
-	reported := r.inst.Status == machine.Failed && !r.inst.Ended.IsZero() // Compensate can restart a saga that has failed.
 	for _, wait := range waits {
 		switch s := history.ReceivedBy(wait); {
-		case s.RowID != "" && slices.Contains(r.program.HandBack, s.Name):
+		case s.RowID != "" && (r.program.handsBack(s.Name) || slices.Contains(unused, wait)):
 			ids[s.RowID] = true
 		case !ids[s.RowID] && !s.NeedsNoUndo && !reported:
 			r.uncovered = append(r.uncovered, s.Name)
@@ -98,6 +123,6 @@ func (r *run) warnOfUncovered() {
 		return
 	}
 	r.Logger.Warn("saga: it was undone after it had received a signal that no undo covers; "+
-		"name the signals that need a refund in Flow.HandBack, or find them with `qiao saga list --uncovered-signals`",
+		"name the signals that need a refund in Flow.HandBack, or see `qiao saga settle --help`",
 		"saga", r.inst.ID, "business_key", r.outermost.instance.BusinessKey, "signals", slices.Compact(slices.Sorted(slices.Values(r.uncovered))))
 }

@@ -67,7 +67,7 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 	if err != nil {
 		return
 	}
-	if p := e.programFor(d); p.OnUnreadSignal != nil {
+	if p, err := e.programOf(ctx, log.Instance, d); err == nil && p.Run != nil && p.OnUnreadSignal != nil {
 		e.queueSignalCheck(log.Instance, p, notice)
 	}
 }
@@ -211,7 +211,7 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 	for _, s := range signals {
 		if c.program.OnUnreadSignal == nil {
 			e.Logger.Warn("saga: it has ended without receiving a signal that it had accepted; "+
-				"set Flow.OnUnreadSignal to handle such signals, or find them with `qiao saga list --unread-signals`",
+				"set Flow.OnUnreadSignal to handle such signals, or see `qiao saga settle --help`",
 				"saga", i.ID, "business_key", i.BusinessKey, "signal", s.Name)
 		} else if err := e.callHandler(ctx, c, s); err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.Name, err))
@@ -224,7 +224,7 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
 	defer c.returned.Add(1)
 	signal := sagalog.SignalOf(s, c.instance)
-	if c.program.InheritSignals {
+	if c.instance.ParentID != "" {
 		key, err := history.Tree{Load: func(id string) (*machine.Log, error) { return e.Store.Load(ctx, id) }}.BusinessKey(c.instance)
 		if err != nil {
 			return err

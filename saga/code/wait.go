@@ -132,7 +132,7 @@ func (r *run) fillInbox(ctx context.Context) error {
 	}
 	seen := map[string]bool{}
 	for _, row := range rows { // The store may return extra rows, because MySQL compares names without regard to case.
-		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] && !r.outermost.isClaimed(row) {
+		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] && r.mayReceive(row) {
 			r.inbox[row.Name] = append(r.inbox[row.Name], row)
 			seen[row.ID] = true
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strconv"
@@ -28,7 +29,9 @@ const namePrefix = "$Saga_"
 // logged is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
 // then the XID.
 func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout time.Duration) (id string, runCtx context.Context, err error) {
-	d.warnIfInTransaction(ctx, name)
+	if err := RefuseInTransaction(ctx); err != nil {
+		return "", nil, err
+	}
 	id = sagalog.NewID(time.Now())
 	if d.Coordinator != nil && logged {
 		id, err = d.Coordinator.Begin(ctx, namePrefix+name, timeout)
@@ -47,17 +50,14 @@ func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout ti
 	return id, runCtx, nil
 }
 
-// warnIfInTransaction warns, once for each name, of a saga that starts in a transaction that may still roll back.
-func (d *Driver) warnIfInTransaction(ctx context.Context, name string) {
+// RefuseInTransaction returns ErrInTransaction if work with ctx is expected to roll back with a global transaction. A saga's
+// step and a TCC try are not refused, because the application's own compensation or cancel undoes their work.
+func RefuseInTransaction(ctx context.Context) error {
 	if xid.ActiveType(ctx) != xid.TypeAT {
-		return
+		return nil
 	}
-	if _, warned := d.warnedStarts.LoadOrStore(name, true); warned {
-		return
-	}
-	d.Logger.WarnContext(ctx, "saga: a saga was started inside a global transaction, whose rollback does not compensate it",
-		"name", name, "xid", xid.Active(ctx),
-		"remedy", "put a message into the outbox, and start the saga from its handler; or pass the context of tm.Suspend if the saga is independent")
+	return fmt.Errorf("%w: call it after Run has returned, or from the handler of a message in the outbox; "+
+		"if it does not depend on %s, pass the context of tm.Suspend", ErrInTransaction, xid.Active(ctx))
 }
 
 // rootID returns the id of the saga that an instance belongs to, which is the XID under a coordinator. For a top-level

@@ -23,8 +23,6 @@ import (
 // the saga later or releases it, so that another node can adopt it.
 type Driver struct {
 	Config
-	// warnedStarts is the set of names for which warnIfInTransaction has logged.
-	warnedStarts sync.Map
 	// rowCounter is the counter that makes the ids from RowID unique.
 	rowCounter atomic.Uint64
 	// needsRescan is set when this node may own sagas that are not running, for example after an error of the log. The

@@ -22,6 +22,9 @@ var (
 	ErrRunning = phasetwo.ErrSagaRunning
 	// ErrClosed means that the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = errors.New("the saga engine is closed")
+	// ErrInTransaction means that a saga was to be started or signalled inside a global transaction, whose rollback
+	// would not undo that.
+	ErrInTransaction = errors.New("a rollback of the global transaction would not undo it")
 	// ErrNoService means that a state names a service that this engine does not have.
 	ErrNoService = errors.New("no such service")
 	// ErrFault means that the state machine has a mistake, such as an expression that cannot be evaluated. The saga has

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
-	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/action"
@@ -78,10 +77,10 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 	defer t.WatchCall(ctx, c.Instance, description)()
 	if t.XID != "" {
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
-	} else if xid.Owner(ctx) == "" {
-		ctx = xid.NewContext(ctx, "") // This makes a strict data source accept the step's writes although there is no XID.
-	} else if xid.ActiveType(ctx) == xid.TypeAT {
-		ctx = inflight.WithStep(ctx, xid.Active(ctx))
+	} else if xid.Owner(ctx) == "" || xid.ActiveType(ctx) == xid.TypeAT {
+		// Leave the transaction of the caller of Forward or Compensate, whose rollback would contradict the log. This also
+		// makes a strict data source accept the step's writes.
+		ctx = xid.NewContext(ctx, "")
 	}
 	call := func() error { return t.Protect(c.Instance, description, func() error { return run(ctx) }) }
 	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil { // This acts only in tests.

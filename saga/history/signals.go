@@ -53,15 +53,24 @@ func (t Tree) BusinessKey(i *machine.Instance) (string, error) {
 
 // Uncovered is like History.Uncovered, but treats the steps of nested and outer sagas like the saga's own.
 func (t Tree) Uncovered(log *machine.Log) ([]*machine.Row, error) {
-	return t.uncovered(log, receipts(log.Rows))
+	return t.notFollowedBy(hasUndoToRun, log, receipts(log.Rows))
 }
 
-// uncovered returns those of a log's ended rows after which no step with an undo has begun.
-func (t Tree) uncovered(log *machine.Log, ended []*machine.Row) ([]*machine.Row, error) {
+// Unused returns the uncovered waits after which no step has done any work, with or without an undo. The saga cannot have
+// refunded their signals itself.
+func (t Tree) Unused(log *machine.Log) ([]*machine.Row, error) {
+	return t.notFollowedBy(mayHaveWorked, log, receipts(log.Rows))
+}
+
+// stepFilter selects rows of steps.
+type stepFilter func(*machine.Row) bool
+
+// notFollowedBy returns those of a log's ended rows after which no step that matches has begun.
+func (t Tree) notFollowedBy(matches stepFilter, log *machine.Log, ended []*machine.Row) ([]*machine.Row, error) {
 	if len(ended) == 0 {
 		return nil, nil
 	}
-	steps, err := t.withUndo(log.Rows)
+	steps, err := t.steps(matches, log.Rows)
 	if err != nil {
 		return nil, err
 	}
@@ -80,18 +89,18 @@ func (t Tree) uncovered(log *machine.Log, ended []*machine.Row) ([]*machine.Row,
 	if i < 0 { // The outer saga has no result to act on.
 		return ended, nil
 	}
-	if call, err := t.uncovered(outer, []*machine.Row{outer.Rows[i]}); len(call) == 0 {
+	if call, err := t.notFollowedBy(matches, outer, []*machine.Row{outer.Rows[i]}); len(call) == 0 {
 		return nil, err
 	}
 	return ended, nil
 }
 
-// withUndo returns the steps that have an undo to run, and the nested sagas that contain such a step.
-func (t Tree) withUndo(rows []*machine.Row) (found []*machine.Row, err error) {
+// steps returns the steps that match, and the nested sagas that contain such a step.
+func (t Tree) steps(matches stepFilter, rows []*machine.Row) (found []*machine.Row, err error) {
 	for _, r := range rows {
-		has := hasUndoToRun(r)
+		has := matches(r)
 		if Kind(r.Type) == Child && !r.IsCompensation() {
-			has, err = t.containsUndo(r)
+			has, err = t.contains(matches, r)
 			if err != nil {
 				return nil, err
 			}
@@ -103,7 +112,7 @@ func (t Tree) withUndo(rows []*machine.Row) (found []*machine.Row, err error) {
 	return found, nil
 }
 
-func (t Tree) containsUndo(call *machine.Row) (bool, error) {
+func (t Tree) contains(matches stepFilter, call *machine.Row) (bool, error) {
 	ids, err := t.Children(call.InstanceID + ":" + call.ID)
 	if len(ids) == 0 {
 		return false, err
@@ -112,13 +121,13 @@ func (t Tree) containsUndo(call *machine.Row) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	steps, err := t.withUndo(nested.Rows)
+	steps, err := t.steps(matches, nested.Rows)
 	return len(steps) > 0, err
 }
 
-func hasUndoToRun(r *machine.Row) bool {
-	return r.ForUpdate && !r.IsCompensation() && r.Status != machine.Failed
-}
+func mayHaveWorked(r *machine.Row) bool { return isStepOrChild(r) && r.Status != machine.Failed }
+
+func hasUndoToRun(r *machine.Row) bool { return r.ForUpdate && mayHaveWorked(r) }
 
 // receipts returns the waits that have received a signal, the last first.
 func receipts(rows []*machine.Row) (waits []*machine.Row) {

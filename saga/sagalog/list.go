@@ -93,6 +93,8 @@ type Filter struct {
 	// These fields select the sagas whose Summary has StepsInDoubt, UnreadSignals or UncoveredSignals. Nested sagas are
 	// listed only if one of them is set.
 	InDoubt, UnreadSignals, UncoveredSignals bool
+	// Unsettled selects the sagas that have any of the three, including nested sagas. See [SQL.Settle].
+	Unsettled bool
 }
 
 func (f Filter) validate() error {
@@ -124,6 +126,11 @@ type Summary struct {
 	// UncoveredSignals lists the signals that the saga received before it was undone, if no step with an undo began after
 	// them and they were not handed back. The application may have refunded them itself. Sent is the time of receipt.
 	UncoveredSignals []Signal `json:"uncoveredSignals,omitempty"`
+}
+
+// Unsettled reports whether the saga has steps in doubt, or unread or uncovered signals.
+func (s *Summary) Unsettled() bool {
+	return len(s.StepsInDoubt) > 0 || len(s.UnreadSignals) > 0 || len(s.UncoveredSignals) > 0
 }
 
 // Signal describes a signal that no saga has received.
@@ -174,7 +181,7 @@ func (f Filter) summarize(ctx context.Context, store Store, log *machine.Log, d 
 	if s.State == StateUndone || s.State == StateUndoFailed {
 		s.UncoveredSignals, err = uncoveredSignals(ctx, store, log)
 	}
-	if f.UncoveredSignals && len(s.UncoveredSignals) > 0 {
+	if (f.UncoveredSignals || f.Unsettled) && len(s.UncoveredSignals) > 0 {
 		s.BusinessKey = s.UncoveredSignals[0].BusinessKey
 	}
 	return s, f.matches(&s, i, d), err
@@ -194,19 +201,20 @@ func uncoveredSignals(ctx context.Context, store Store, log *machine.Log) (signa
 	if err != nil && !errors.Is(err, ErrNotFound) { // Purge may have just deleted the saga.
 		return nil, err
 	}
-	handedBack := map[string]bool{}
-	for _, r := range log.Rows {
-		handedBack[r.ID] = r.Status != machine.Succeeded
-	}
 	for _, wait := range slices.Backward(waits) {
-		if received := history.ReceivedBy(wait); !received.NeedsNoUndo && !handedBack[received.RowID] {
+		received := history.ReceivedBy(wait)
+		isKept := func(r *machine.Row) bool { // The signal was neither handed back nor settled.
+			return history.Kind(r.Type) == history.Signal && r.Status == machine.Succeeded &&
+				(r.ID == received.RowID || received.RowID == "" && r.Name == received.Name)
+		}
+		if !received.NeedsNoUndo && slices.ContainsFunc(log.Rows, isKept) {
 			signals = append(signals, SignalOf(&machine.Row{Name: received.Name, Input: history.Value(wait), Started: wait.Ended}, receiver))
 		}
 	}
 	return signals, nil
 }
 
-// matches reports whether a saga matches all fields of the filter. It checks BusinessKey only with UncoveredSignals.
+// matches reports whether a saga matches all fields of the filter. It checks BusinessKey only with UncoveredSignals or Unsettled.
 func (f Filter) matches(s *Summary, i *machine.Instance, d Definition) bool {
 	name := d.Name
 	if d.Type == Code {
@@ -218,11 +226,12 @@ func (f Filter) matches(s *Summary, i *machine.Instance, d Definition) bool {
 		f.Tenant != "" && f.Tenant != i.Tenant,
 		f.InDoubt && len(s.StepsInDoubt) == 0,
 		f.UncoveredSignals && len(s.UncoveredSignals) == 0,
-		f.UncoveredSignals && f.BusinessKey != "" && f.BusinessKey != s.BusinessKey,
+		f.Unsettled && !s.Unsettled(),
+		(f.UncoveredSignals || f.Unsettled) && f.BusinessKey != "" && f.BusinessKey != s.BusinessKey,
 		f.UnreadSignals && len(s.UnreadSignals) == 0:
 		return false
 	}
-	includeNested := f.InDoubt || f.UnreadSignals || f.UncoveredSignals
+	includeNested := f.InDoubt || f.UnreadSignals || f.UncoveredSignals || f.Unsettled
 	return i.ParentID == "" || includeNested
 }
 
@@ -277,7 +286,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 		return err
 	}
 	readNotices := sync.OnceValues(func() (map[string][]machine.Notice, error) { return s.retryNotices(ctx) })
-	definitions := map[string]Definition{}
+	definitions := s.newDefinitionCache()
 	before := "" // the last id of the previous page
 	for {
 		ids, err := s.pageOf(ctx, f, before)
@@ -293,15 +302,11 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 			return slices.Index(ids, a.Instance.ID) - slices.Index(ids, b.Instance.ID)
 		})
 		for _, log := range logs {
-			id := log.Instance.MachineID
-			if _, known := definitions[id]; !known {
-				d, err := s.ByID(ctx, id)
-				if err != nil && !errors.Is(err, ErrNotFound) {
-					return err
-				}
-				definitions[id] = d
+			d, err := definitions.of(ctx, log.Instance)
+			if err != nil {
+				return err
 			}
-			summary, matches, err := f.summarize(ctx, s, log, definitions[id])
+			summary, matches, err := f.summarize(ctx, s, log, d)
 			if err != nil {
 				return err
 			}
@@ -326,6 +331,29 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	}
 }
 
+// definitionCache reads each definition once during a scan of the log.
+type definitionCache struct {
+	store *SQL
+	byID  map[string]Definition
+}
+
+func (s *SQL) newDefinitionCache() definitionCache {
+	return definitionCache{s, map[string]Definition{}}
+}
+
+// of returns the definition of an instance, or the zero value if the log lacks it.
+func (c definitionCache) of(ctx context.Context, i *machine.Instance) (Definition, error) {
+	if d, known := c.byID[i.MachineID]; known {
+		return d, nil
+	}
+	d, err := c.store.ByID(ctx, i.MachineID)
+	if err != nil && !errors.Is(err, ErrNotFound) {
+		return d, err
+	}
+	c.byID[i.MachineID] = d
+	return d, nil
+}
+
 // pageOf returns the ids of the next page of sagas that may match a filter. summarize makes the exact check. before is
 // the last id of the previous page, or "" for the first page.
 func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, error) {
@@ -341,16 +369,20 @@ func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, er
 	addIf(before != "", "i.id < ?", before)
 	addIf(f.State != "", stateConditions[f.State])
 	addIf(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
-	byOwnKey := f.BusinessKey != "" && !f.UncoveredSignals // A nested saga's signals are listed under the outermost key.
+	byOwnKey := f.BusinessKey != "" && !f.UncoveredSignals && !f.Unsettled // A nested saga's signals are listed under the outermost key.
 	addIf(byOwnKey, "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
 	addIf(byOwnKey, s.hasExactKey(), f.BusinessKey, shortKey(f.BusinessKey))
 	// Compare only a prefix, because the stored name of a saga in code ends in a
 	// version, as in "order@1".
 	addIf(f.Name != "", "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE "+s.equal("d.id", "i.machine_id")+" AND SUBSTR(d.name, 1, "+
 		fmt.Sprint(utf8.RuneCountInString(f.Name))+") = ?)", f.Name)
-	addIf(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")
-	addIf(f.UnreadSignals, "{ended} AND "+hasRow+"r.status = 'RU' AND r.type = 'Signal')")
-	addIf(f.UncoveredSignals, "{ended} AND NOT ("+stateConditions[StateSucceeded]+") AND "+hasRow+"r.status = 'SU' AND r.type = 'Signal')")
+	inDoubt := stateConditions[StateSucceeded] + " AND " + hasRow + "r.status = 'UN')"
+	unread := "{ended} AND " + hasRow + "r.status = 'RU' AND r.type = 'Signal')"
+	uncovered := "{ended} AND NOT (" + stateConditions[StateSucceeded] + ") AND " + hasRow + "r.status = 'SU' AND r.type = 'Signal')"
+	addIf(f.InDoubt, inDoubt)
+	addIf(f.UnreadSignals, unread)
+	addIf(f.UncoveredSignals, uncovered)
+	addIf(f.Unsettled, inDoubt+" OR "+unread+" OR "+uncovered)
 	return s.queryStrings(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
 		strings.Join(where, " AND "), listPage), args...)
 }

@@ -37,6 +37,7 @@ const reportDelay = time.Minute
 //     These two cases are checked only if the given time is more than a minute in the past.
 //   - Its compensation is being retried.
 //   - Its unread signals have not yet been passed to their handler.
+//   - It, or a saga nested in it, is unsettled. See [SQL.Settle].
 //
 // Purge also deletes the nodes that own no saga and whose last heartbeat is both before the given time and more than
 // one day old.
@@ -98,7 +99,14 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 			return deleted, nil
 		}
 		for chunk := range slices.Chunk(ids, purgeChunkSize) {
-			n, err := s.deleteIf(ctx, chunk, isOld+" = 1", args)
+			settled, err := s.withoutUnsettled(ctx, chunk)
+			if err != nil {
+				return deleted, err
+			}
+			if len(settled) == 0 {
+				continue
+			}
+			n, err := s.deleteIf(ctx, settled, isOld+" = 1", args)
 			if err != nil {
 				return deleted, err
 			}
@@ -147,11 +155,8 @@ func (s *SQL) Prune(ctx context.Context, ids []string) error {
 // instances. The condition is checked again because an instance may have been resumed since it was selected.
 func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args []any) (deleted int, err error) {
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		if s.dialect == postgresql {
-			// Without fresh statistics, PostgreSQL expects a list of keys to match most rows, and would scan the table.
-			if _, err := c.ExecContext(ctx, "SET LOCAL enable_seqscan = off"); err != nil {
-				return err
-			}
+		if err := s.preferIndexes(ctx, c); err != nil {
+			return err
 		}
 		in, keys := ownsql.InList(ids)
 		query := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.dialect.ForUpdate())
@@ -169,6 +174,16 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 		return nil
 	})
 	return deleted, err
+}
+
+// preferIndexes makes the rest of a transaction look rows up by their keys. Without fresh statistics, PostgreSQL expects a
+// list of keys to match most rows, and would scan the table.
+func (s *SQL) preferIndexes(ctx context.Context, c *sql.Conn) error {
+	if s.dialect != postgresql {
+		return nil
+	}
+	_, err := c.ExecContext(ctx, "SET LOCAL enable_seqscan = off")
+	return err
 }
 
 // falseLiteral returns the SQL literal for false in the column is_running.

@@ -118,13 +118,8 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		return false, nil
 	}
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		lockInstance := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.dialect.ForUpdate())
-		unchanged, err := scanStrings(c.QueryContext(ctx, lockInstance, i.ID, s.formatTime(i.Updated)))
-		if err != nil {
+		if err := s.lockIfUnchanged(ctx, c, i); err != nil {
 			return err
-		}
-		if len(unchanged) == 0 {
-			return ErrTaken
 		}
 		if len(keys) == 0 {
 			return nil
@@ -162,4 +157,14 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		return false, fmt.Errorf("saga log: stop the retries of %s: %w", i.ID, err)
 	}
 	return removed, nil
+}
+
+// lockIfUnchanged locks an instance's row. It returns ErrTaken if the instance was restarted since it was read.
+func (s *SQL) lockIfUnchanged(ctx context.Context, c *sql.Conn, i *machine.Instance) error {
+	query := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.dialect.ForUpdate())
+	unchanged, err := scanStrings(c.QueryContext(ctx, query, i.ID, s.formatTime(i.Updated)))
+	if err == nil && len(unchanged) == 0 {
+		return ErrTaken
+	}
+	return err
 }

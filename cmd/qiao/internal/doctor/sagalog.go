@@ -56,7 +56,7 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 	if len(d.findings) == findingsBefore {
 		d.pass("saga log", "no saga is half undone, or has waited 5 minutes for a replica or for the report of its end")
 	}
-	for _, check := range []func(context.Context, sagalog.Config) error{d.checkEarlySignals, d.checkStepsInDoubt, d.checkUnreadSignals} {
+	for _, check := range []func(context.Context, sagalog.Config) error{d.checkEarlySignals, d.checkStepsInDoubt, d.checkUnreadSignals, d.checkUncoveredSignals} {
 		if err := check(ctx, cfg); err != nil {
 			d.note("saga log", "the search for steps in doubt and unread signals is incomplete: "+err.Error(),
 				"`qiao saga list --in-doubt` and `qiao saga list --unread-signals` search without a time limit")
@@ -155,7 +155,7 @@ func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) erro
 	d.note("saga log", fmt.Sprintf("succeeded sagas with steps in doubt: %s, such as %s with the step %s",
 		countListed(sagas), newest.ID, clip.EllipsisRunes(newest.StepsInDoubt[0], 100)),
 		"these steps failed with an unknown outcome and were not undone; `qiao saga list --in-doubt` lists them. "+
-			"Check in their services whether they took effect")
+			"Check in their services whether they took effect, then run `qiao saga settle ID`")
 	return nil
 }
 
@@ -171,8 +171,22 @@ func (d *doctor) checkUnreadSignals(ctx context.Context, cfg sagalog.Config) err
 	newest := &sagas[0]
 	d.note("saga log", fmt.Sprintf("sagas that ended with unread signals: %s, such as %s with the signal %s",
 		countListed(sagas), newest.ID, clip.EllipsisRunes(newest.UnreadSignals[0].Name, 100)),
-		"`qiao saga list --unread-signals` shows the signals; check whether they need an action, such as the refund of a late payment. "+
-			"Flow.OnUnreadSignal lets the service handle them")
+		"`qiao saga list --unread-signals` shows the signals; check whether they need an action, such as the refund of a late payment, "+
+			"then run `qiao saga settle ID`. Flow.OnUnreadSignal lets the service handle them")
+	return nil
+}
+
+// checkUncoveredSignals reports sagas that were undone after they had received a signal that no undo covers.
+func (d *doctor) checkUncoveredSignals(ctx context.Context, cfg sagalog.Config) error {
+	sagas, err := listSagas(ctx, cfg, sagalog.Filter{UncoveredSignals: true})
+	if err != nil || len(sagas) == 0 {
+		return err
+	}
+	newest := &sagas[0]
+	d.note("saga log", fmt.Sprintf("undone sagas with signals that no undo covers: %s, such as %s with the signal %s",
+		countListed(sagas), newest.ID, clip.EllipsisRunes(newest.UncoveredSignals[0].Name, 100)),
+		"`qiao saga list --uncovered-signals` shows the signals; check whether they need a refund, then run `qiao saga settle ID`. "+
+			"Flow.HandBack tells the service which signals to refund")
 	return nil
 }
 
