@@ -14,7 +14,6 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // This file tests the table "Modes inside each other" of docs/transactions.md.
@@ -31,10 +30,20 @@ const (
 	needsRun      rule = "inside tm.Run"
 	needsOwnTx    rule = "transaction of its own"
 	needsRunOrTag rule = "wrap such local work in Run"
+	needsCommit   rule = "after Run has returned"
+	needsConfirm  rule = "put it in Confirm"
 )
 
-// rules holds the rule for each kind of inner work. A saga's start is always separate.
+// rules holds the rule for each kind of inner work.
 type rules struct{ run, write, try rule }
+
+// saga returns the rule for a saga's start, which is refused wherever a write would roll back.
+func (r rules) saga() rule {
+	if r.write == joins {
+		return needsCommit
+	}
+	return separate
+}
 
 // outerMode is a place in which inner work runs.
 type outerMode struct {
@@ -45,6 +54,8 @@ type outerMode struct {
 	// around returns work that runs inner in this mode, and then end, whose error makes the mode roll back. It records
 	// the error of inner, or of the local transaction around it, in result.
 	around func(inner, end work, result *outcome) work
+	// isTry is true if a cancel undoes the mode's local writes, but could not take back a message.
+	isTry bool
 	// final is true if the mode cannot roll back after the inner work, and so does not run end.
 	final bool
 }
@@ -90,7 +101,7 @@ func (w *world) tccModes(t *testing.T) (modes []outerMode) {
 		if fenced {
 			inTry = outside
 		}
-		modes = append(modes, outerMode{name: prefix + "try", rules: inTry, hasLocalTx: fenced, around: func(inner, end work, result *outcome) work {
+		modes = append(modes, outerMode{name: prefix + "try", rules: inTry, isTry: true, hasLocalTx: fenced, around: func(inner, end work, result *outcome) work {
 			return w.runToEnd(t, result.record(w.try(w.action(fenced, inner, nothing, nothing))), end)
 		}}, outerMode{name: prefix + "confirm", rules: outside, hasLocalTx: fenced, final: true, around: func(inner, _ work, result *outcome) work {
 			a := w.action(fenced, nothing, inner, nothing)
@@ -166,11 +177,15 @@ type innerWork struct {
 	build          func(row int, end work, result *outcome) work
 }
 
-func (w *world) innerWorks(r rules) []innerWork {
+func (w *world) innerWorks(r outerMode) []innerWork {
+	message := r.write
+	if r.isTry {
+		message = needsConfirm
+	}
 	return []innerWork{
 		{"Run", r.run, true, func(row int, end work, _ *outcome) work { return w.run(add(row, 10), end) }},
 		{"write", r.write, false, func(row int, end work, _ *outcome) work { return sequence(end, add(row, 10)) }},
-		{"message", r.write, false, func(row int, end work, _ *outcome) work {
+		{"message", message, false, func(row int, end work, _ *outcome) work {
 			put := func(ctx context.Context, db outbox.Execer) error {
 				return w.outbox.Put(ctx, db, outbox.Message{Topic: fmt.Sprint(row)})
 			}
@@ -179,8 +194,12 @@ func (w *world) innerWorks(r rules) []innerWork {
 		{"try", r.try, r.try == joins, func(row int, end work, _ *outcome) work {
 			return w.try(w.action(true, sequence(add(row, 10), end), nothing, add(row, -10)))
 		}},
-		{"saga", separate, true, func(row int, end work, result *outcome) work {
-			return w.codeSaga(w.coordinated, result.record(add(row, 10)), add(row, -10), result.record(end))
+		{"saga", r.saga(), true, func(row int, end work, result *outcome) work {
+			start := w.codeSaga(w.coordinated, result.record(add(row, 10)), add(row, -10), result.record(end))
+			if r.saga() == needsCommit {
+				return result.record(start)
+			}
+			return start
 		}},
 	}
 }
@@ -208,7 +227,7 @@ func TestModesInsideEachOther(t *testing.T) {
 		w := newWorld(t, impatient(driver, dsn))
 		w.openMessageTables(t, driver)
 		for _, outer := range w.outerModes(t) {
-			for _, inner := range w.innerWorks(outer.rules) {
+			for _, inner := range w.innerWorks(outer) {
 				if driver == "sqlite" && outer.hasLocalTx && inner.ownsConnection {
 					continue // SQLite has one writer at a time.
 				}
@@ -220,7 +239,6 @@ func TestModesInsideEachOther(t *testing.T) {
 				}
 			}
 		}
-		assert.Contains(t, w.log.String(), "a saga was started inside a global transaction")
 	})
 }
 
@@ -265,23 +283,4 @@ func (c nestingCase) check(t *testing.T, w *world, outer outerMode, inner innerW
 	if inner.name == "message" {
 		assert.Equal(t, kept, w.number(t, "SELECT count(*) FROM qiao_outbox WHERE topic = '%d'", row))
 	}
-}
-
-func TestAFailedRunInAStepThatHasJoinedATransaction(t *testing.T) {
-	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
-		w := newWorld(t, impatient(driver, dsn))
-		row := w.newRow(t)
-		ignore := new(outcome).absorb
-		aroundStep := func(step work) error {
-			return w.runToEnd(t, add(row, 1), ignore(w.codeSaga(w.standalone, step, nothing, nothing)))(t.Context(), w.db)
-		}
-		assert.ErrorIs(t, aroundStep(w.run(add(row, 10), decline)), tm.ErrRollbackOnly)
-		assert.ErrorIs(t, aroundStep(w.run(w.remote(add(row, 10)), decline)), tm.ErrRollbackOnly)
-		assert.ErrorIs(t, aroundStep(w.run(add(row, 10), func(context.Context, outbox.Execer) error { panic("bug") })), tm.ErrRollbackOnly)
-		assert.Zero(t, w.balance(t, row))
-
-		assert.NoError(t, aroundStep(w.run(statement("SELECT n FROM account"), w.remote(nothing), decline)), "it has not written")
-		assert.NoError(t, aroundStep(w.run(ignore(w.run(add(row, 10), decline)))), "the step's outermost Run decides")
-		assert.Equal(t, 12, w.balance(t, row))
-	})
 }

@@ -17,13 +17,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // ErrTakesNoPart means that the context carries a global transaction, but the database was not opened with
 // datasource.Open. The database then takes no part in that transaction, so the message would be sent before the
 // transaction has ended.
 var ErrTakesNoPart = wrap.ErrTakesNoPart
+
+// ErrInTry means that a message was put in a TCC try or a compensable call. Their writes commit at once, and a cancel
+// cannot take back a message that has been sent.
+var ErrInTry = errors.New("the message would be sent even if the try is cancelled")
 
 // Message is a message for a broker. [Outbox.Put] writes it, and the relay passes it to [RelayConfig.Send].
 type Message struct {
@@ -108,7 +114,8 @@ func unwrapBun(tx Execer) Execer {
 const maxInsertRows = 50
 
 // Put writes messages to the outbox, in the given order. They are sent after the local transaction tx has committed
-// and, if tx belongs to a global transaction, after that has committed too.
+// and, if tx belongs to a global transaction, after that has committed too. In a TCC try or a compensable call, Put
+// returns [ErrInTry].
 //
 // Put a message after the change that it describes. The lock on the changed row then gives the messages of concurrent
 // transactions the same order as their changes.
@@ -116,8 +123,12 @@ const maxInsertRows = 50
 // Put writes at most 50 messages with one INSERT. So if tx is not a transaction, a database error may leave only some
 // of the messages written.
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
-	created := time.Now().UnixMilli()
 	tx = unwrapBun(tx)
+	if inTry(ctx, tx) {
+		return fmt.Errorf("outbox: %w: put it in Confirm, or in the function of Run; "+
+			"to send it whatever the outcome, pass the context of tm.Suspend", ErrInTry)
+	}
+	created := time.Now().UnixMilli()
 	callfault.Put(wrap.XID(ctx), testedOutbox{o}) // This matters only in tests.
 	var immediate, delayed []any                  // the arguments of the INSERT statements for the two tables
 	for _, m := range messages {
@@ -155,6 +166,16 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		return fmt.Errorf("outbox: put messages: %w", err)
 	}
 	return nil
+}
+
+// inTry reports whether a message would be written by a try. If the context says nothing of a global transaction, not even
+// that it is suspended, the local transaction decides.
+func inTry(ctx context.Context, tx Execer) bool {
+	if ctx.Value(xid.ContextKey) != nil {
+		return xid.InTry(ctx)
+	}
+	local, _ := tx.(*sql.Tx)
+	return sqlctx.IsTry(local)
 }
 
 // insert writes rows of seven values each, at most maxInsertRows with one statement. into is the table's name, followed

@@ -28,7 +28,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
 		// Mark the context as deliberately outside of a transaction, so that a strict data source accepts its writes.
 		owner := xid.Owner(ctx)
-		return xid.Settling(ctx, owner), Suspended{settlingXID: owner}
+		return xid.Settling(xid.NewContext(ctx, ""), owner), Suspended{settlingXID: owner}
 	}
 	s = Suspended{
 		xid:        xid.Active(ctx),

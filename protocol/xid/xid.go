@@ -108,6 +108,7 @@ type contextValue struct {
 	branchType string
 	onBehalfOf string // the XID that was passed to Settling
 	saga       string // the XID that was passed to WithinSaga
+	inTry      bool   // set if Settling has hidden the transaction of a try
 }
 
 func withValue(ctx context.Context, c contextValue) context.Context {
@@ -150,7 +151,14 @@ func WithBranchType(ctx context.Context, branchType string) context.Context {
 // the transaction x. Such work is a confirm, a cancel or a compensation, or a write that a cancel or compensation will
 // undo. Checks of global row locks must not treat the locks of x as a conflict for this work: see [Owner].
 func Settling(ctx context.Context, x string) context.Context {
-	return withValue(ctx, contextValue{onBehalfOf: x})
+	return withValue(ctx, contextValue{onBehalfOf: x, inTry: x == Owner(ctx) && InTry(ctx)})
+}
+
+// InTry reports whether ctx works for a TCC try or a compensable call, with or without a fence, or for a service that one
+// of them calls. Such work commits at once, and may still be cancelled.
+func InTry(ctx context.Context) bool {
+	branchType := BranchType(ctx)
+	return branchType == TypeTCC || branchType == TypeSagaAnnotation || valueFrom(ctx).inTry
 }
 
 // Owner returns the XID of the transaction on whose behalf ctx works: the XID that ctx carries, or else the XID that

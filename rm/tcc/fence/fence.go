@@ -148,6 +148,7 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 	fnStarted := false
 	existing, err := f.try(ctx, b, func(tx *sql.Tx) error {
 		fnStarted = true
+		defer sqlctx.MarkTry(tx)()
 		return fn(tx)
 	})
 	switch {
