@@ -186,6 +186,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if r.NoReads != nil {
 		*r.NoReads = !ext.ParseRegistered(answer.Head).HasReads
 	}
+	b.c.phaseTwo.journalBranch(r, result.BranchID)
 	b.c.traces.Registered(ctx, result.BranchID)
 	return result.BranchID, nil
 }
@@ -218,6 +219,7 @@ func (b branches) preventCommit(ctx context.Context, xid string, cause error) {
 }
 
 func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
+	journalReport(r)
 	if r.Status == protocol.BranchPhaseOneFailed {
 		b.c.phaseTwo.late.forget(branchListKey{r.XID, r.ResourceID}, r.ID)
 	}

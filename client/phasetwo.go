@@ -250,6 +250,7 @@ func (d *dispatcher) execute(ctx context.Context, message protocol.Message, key 
 	resource, _, _ := resourceAndKeyOf(message)
 	ctx, span := d.traces.Order(ctx, spanName, key.xid, key.branchID, protocol.HideCredentials(resource))
 	answer := d.resources.Handle(ctx, message)
+	journalPhaseTwo(key, answer)
 	tracing.End(span, refusalError(rpc.Response{Message: answer}))
 	return answer
 }

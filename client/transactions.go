@@ -75,6 +75,7 @@ func (t transactions) Commit(ctx context.Context, id string) (protocol.GlobalSta
 	if err != nil {
 		return status, err
 	}
+	check.InDoubt = answer.inDoubt
 	if status != protocol.StatusUnKnown { // A status query has already shown the decision.
 		return status, nil
 	}
@@ -85,6 +86,7 @@ func (t transactions) Commit(ctx context.Context, id string) (protocol.GlobalSta
 	}
 	check.Answered = true
 	check.Verdict = ext.ParseVerdict(answer.Head)
+	check.Undoing = ext.ParseUndoing(answer.Head)
 
 	outcome, fromQiao := actualOutcome(answer.Head, result.Status)
 	status = outcome.Status
@@ -148,6 +150,7 @@ func (t transactions) RollbackTelling(ctx context.Context, id string) (status pr
 	if err != nil {
 		return protocol.StatusUnKnown, nil, err
 	}
+	txlabel.CheckOf(ctx).Undoing = ext.ParseUndoing(answer.Head)
 	outcome, _ := actualOutcome(answer.Head, result.Status)
 	if message := outcome.Conflict.Message; message != "" {
 		conflict = lockConflict(answer.Response, protocol.Failure(protocol.ExceptionLockKeyConflict, message))
@@ -186,10 +189,10 @@ func (t transactions) sendDecision(caller context.Context, op string, r request,
 
 		status, statusErr := t.Status(ctx, r.xid)
 		if statusErr == nil {
-			// Java's coordinator forgets a transaction when it ends, and then reports Finished. A transaction that was
-			// never committed must then have been rolled back, so a rollback accepts that status.
-			rolledBack := status == protocol.StatusFinished && kindOf(r.message) == kindRollback
-			if isDecided(status) || rolledBack {
+			// Java's coordinator forgets a transaction when it ends, and then reports Finished. Repeating a rollback
+			// would give the same status, which package tm judges.
+			forgotten := status == protocol.StatusFinished && kindOf(r.message) == kindRollback
+			if isDecided(status) || forgotten {
 				return answer, status, nil
 			}
 			if status != protocol.StatusBegin {
@@ -222,6 +225,7 @@ func (t transactions) Status(ctx context.Context, id string) (protocol.GlobalSta
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
+	txlabel.CheckOf(ctx).Undoing = ext.ParseUndoing(answer.Head)
 	return result.Status, nil
 }
 

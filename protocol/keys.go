@@ -69,6 +69,8 @@ const (
 	HeadRemembered   = "qiao-remembered"
 	HeadRequest      = "qiao-request"
 	HeadReserve      = "qiao-reserve"
+	HeadRestored     = "qiao-restored"
+	HeadUndoing      = "qiao-undoing"
 	HeadRetryOf      = "qiao-retry-of"
 	HeadServers      = "qiao-servers"
 	HeadShared       = "qiao-shared"

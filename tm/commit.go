@@ -1,12 +1,14 @@
 package tm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -88,14 +90,14 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 	unknownXID := err == nil && status == protocol.StatusFinished
 	switch {
 	case unknownXID && !t.commitSent():
-		// No earlier request can have committed the transaction, so it counts as rolled back.
-		return commitOutcome(t.xid, status)
+		// No request can have committed the transaction.
+		return t.verifiedOutcome(ctx, status, check)
 	case unknownXID || errors.Is(err, ErrNotFound):
 		// An earlier request may have committed the transaction before the coordinator forgot it.
 		t.apply(requestSent)
 		return forgottenOutcome(t.xid)
 	case err == nil:
-		outcome := commitOutcome(t.xid, status)
+		outcome := t.verifiedOutcome(ctx, status, check)
 		if outcome == nil {
 			t.confirm(commitConfirmed, status)
 		} else {
@@ -108,6 +110,19 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return fmt.Errorf("commit of %s: %w", t.xid, err)
+}
+
+// verifiedOutcome converts the coordinator's answer to a commit into an error, like commitOutcome, and checks that the
+// answer covers every branch that this process knows of.
+func (t *Tx) verifiedOutcome(ctx context.Context, status protocol.GlobalStatus, check *txlabel.Check) error {
+	outcome := commitOutcome(t.xid, status)
+	switch {
+	case outcome == nil:
+		return t.verifyCommit(status, check)
+	case errors.Is(outcome, ErrRolledBack):
+		return cmp.Or(t.verifyRollback(ctx, "commit", status, check, check.InDoubt || t.commitSent()), outcome)
+	}
+	return outcome
 }
 
 // requestCommitForRun sends the commit request for Run, whose caller has no Tx and so cannot retry the commit. If ctx
@@ -132,7 +147,8 @@ func (t *Tx) requestCommitForRun(ctx context.Context) error {
 	// serializes a commit and a rollback that race.
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
-	status, statusErr := t.manager.coordinator.Status(ctx, t.xid) // unlike a commit request, Status does not wait for phase two
+	check := new(txlabel.Check)
+	status, statusErr := t.manager.coordinator.Status(check.With(ctx), t.xid) // unlike a commit request, Status does not wait for phase two
 	if statusErr != nil || status == protocol.StatusFinished {
 		return err // the outcome is still unknown
 	}
@@ -140,7 +156,7 @@ func (t *Tx) requestCommitForRun(ctx context.Context) error {
 	if status == protocol.StatusBegin {
 		retryErr = t.requestCommit(ctx)
 	} else {
-		retryErr = commitOutcome(t.xid, status)
+		retryErr = t.verifiedOutcome(ctx, status, check)
 	}
 	if errors.Is(retryErr, ErrOutcomeUnknown) {
 		return err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -18,8 +19,8 @@ var (
 	// participant's reason is wrapped as well.
 	ErrRollbackOnly = errors.New("a participant allows only rollback")
 	// ErrHeuristic means that the transaction did not end as decided, in whole or in part: a branch failed
-	// permanently in phase two, or an operator stopped it. It needs an operator: see qiao tx show, or the
-	// coordinator's console.
+	// permanently in phase two, an operator stopped it, or the coordinator's store has lost branches. Changes may
+	// remain, whatever else the error matches. It needs an operator, and the message says where to look.
 	ErrHeuristic = errors.New("the global transaction did not end as decided")
 	// ErrCommitted means that Tx.Rollback was called after Tx.Commit had succeeded, as happens with a deferred
 	// Rollback. The call did nothing, and nothing is wrong. The error also matches ErrHeuristic, like the error of
@@ -28,7 +29,8 @@ var (
 	// ErrNotFound means that the coordinator never knew the transaction, or has forgotten it.
 	ErrNotFound = errors.New("the coordinator does not know the global transaction")
 	// ErrOutcomeUnknown means that the transaction may have committed or rolled back. Do not run it again until
-	// Manager.Wait has returned its outcome.
+	// Manager.Wait has returned its outcome. If the error also matches ErrNotFound, the coordinator does not know the
+	// outcome either, and only the services' data show it.
 	ErrOutcomeUnknown = errors.New("the outcome of the global transaction is unknown")
 	// ErrGlobalOutcomeUnknown is an alias of ErrOutcomeUnknown, whose name distinguishes it from
 	// datasource.ErrLocalOutcomeUnknown.
@@ -85,11 +87,15 @@ type Outcome struct {
 	Status protocol.GlobalStatus
 	// kinds are the sentinels that the error matches.
 	kinds []error
+	// lost says why changes may remain that the coordinator does not know. It is nil if the coordinator knows them all.
+	lost error
 }
 
 func (e *Outcome) Error() string {
 	text := fmt.Sprintf("%s of %s: %v (status %s)", e.Asked, e.XID, e.kinds[0], e.Status)
-	if errors.Is(e, ErrHeuristic) && !errors.Is(e, ErrCommitted) {
+	if e.lost != nil {
+		text += fmt.Sprintf(": %s; %s", errdoc.Strip(e.lost.Error()), lostRemedy)
+	} else if errors.Is(e, ErrHeuristic) && !errors.Is(e, ErrCommitted) {
 		text += "; a Qiao server tells why, and what to do: qiao tx show " + e.XID
 	}
 	if entry, ok := errorDocs.Find(e); ok {
@@ -138,8 +144,8 @@ func forgottenOutcome(x string) error {
 // back or is rolling back.
 //
 // commitSent is true if a commit request may have been carried out. It matters when the coordinator does not know the
-// transaction: without a commit request the transaction must have been rolled back, but with one its outcome is
-// unknown.
+// transaction: without a commit request the transaction has not committed, but with one its outcome is unknown. Only
+// Tx.verifyRollback can tell whether the rollback covers every branch.
 func rollbackOutcome(x string, status protocol.GlobalStatus, commitSent bool) error {
 	var kinds []error
 	switch status {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/txlabel"
 )
 
 const (
@@ -35,6 +36,9 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 	from := origin{blockedXID: blockedTransaction(ctx)}
 	for attempt := 0; ; attempt++ {
 		tx, err := m.launch(ctx, opts, from, fn)
+		if tx != nil {
+			defer tx.journal.Close() // only after awaitRollback, which reads it
+		}
 		if err == nil {
 			return nil
 		}
@@ -105,11 +109,15 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	status, err := t.manager.Wait(limited, t.xid)
+	check := new(txlabel.Check)
+	status, err := t.manager.Wait(check.With(limited), t.xid)
 	if err != nil { // Do not wrap err: if the result matched ErrUnavailable, the caller would retry.
 		return errors.Join(fmt.Errorf("%s: %w (%v)", t.xid, errStillRollingBack, err), whyEnded(ctx))
 	}
-	return rollbackOutcome(t.xid, status, false /* commitSent */)
+	if err := rollbackOutcome(t.xid, status, false /* commitSent */); err != nil {
+		return err
+	}
+	return t.verifyRollback(ctx, "rollback", status, check, false /* commitInDoubt */)
 }
 
 // shouldRetry reports whether Run should retry a transaction that was rolled back with err.

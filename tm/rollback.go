@@ -19,6 +19,9 @@ const rollbackGracePeriod = 10 * time.Second
 // an *Outcome or comes from the Coordinator. If the coordinator did not receive the request, it rolls back when the
 // timeout passes. Rollback is safe to retry.
 //
+// If the coordinator's store has lost branches of this process, Rollback undoes them itself. If that fails, or if work of
+// called services may remain, the error wraps ErrHeuristic or ErrOutcomeUnknown.
+//
 // It is also safe to defer. After a successful Commit, it does nothing and returns ErrCommitted. After a Commit with an
 // unknown outcome, Rollback may come too late. The error then wraps ErrHeuristic, or ErrOutcomeUnknown if the
 // coordinator has forgotten the transaction.
@@ -56,7 +59,11 @@ func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, er
 	if txlabel.Cause.From(labelled) != "" { // Config.RollbackCause may want nothing recorded.
 		labelled = txlabel.FailedCall.With(labelled, string(t.scope.FailedCall()))
 	}
-	status, conflict, err := sendRollback(labelled, t.manager.coordinator, t.xid, t.commitSent())
+	check := new(txlabel.Check)
+	status, conflict, err := sendRollback(check.With(labelled), t.manager.coordinator, t.xid, t.commitSent())
+	if err == nil {
+		err = t.verifyRollback(ctx, "rollback", status, check, t.commitSent())
+	}
 	if err == nil {
 		t.confirm(rollbackConfirmed, status)
 	}

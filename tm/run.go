@@ -159,7 +159,9 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	defer func() {
 		if !decided { // fn or an ErrorRule panicked or called runtime.Goexit; the unwinding continues after this function
 			err = errors.New("the function panicked")
-			_, _ = tx.rollback(ctx, err, false /* slow */)
+			_, rollbackErr := tx.rollback(ctx, err, false /* slow */)
+			err = errors.Join(err, rollbackErr)
+			tx.journal.Close()
 		}
 		if s, _ := tx.current(); s.rollsBack() {
 			tx.scope.MarkRolledBack()

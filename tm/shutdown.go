@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/txlabel"
 )
 
 const (
@@ -68,7 +70,12 @@ func (t *Tx) shutdown(ctx, idleCtx context.Context, cause error) bool {
 		// It is too late to prevent the commit request, so only wait for the transaction to end.
 		return t.awaitEnd(grace) || t.awaitEnd(ctx)
 	}
-	if _, err := t.manager.coordinator.Rollback(t.manager.withCause(grace, cause), t.xid); err != nil {
+	check := new(txlabel.Check)
+	status, err := t.manager.coordinator.Rollback(check.With(t.manager.withCause(grace, cause)), t.xid)
+	if err == nil && rollbackOutcome(t.xid, status, false /* commitSent */) == nil {
+		_ = t.verifyRollback(grace, "rollback", status, check, false /* commitInDoubt */) // It logs its error.
+	}
+	if err != nil {
 		t.manager.log.Warn("the rollback of an open global transaction was not confirmed at shutdown; its time-out will end it",
 			"name", t.name, "xid", t.xid, "business_key", t.businessKey, "error", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -149,6 +150,10 @@ type Tx struct {
 	exit    func(error) // returned by Guard.Enter, or a no-op
 	// scope tracks the goroutines, writes and calls that this process runs in the transaction.
 	scope *inflight.Scope
+	// journal records the work that a rollback must undo. branchesLost is set once the coordinator's store is known to
+	// lack some of it.
+	journal      *inflight.Journal
+	branchesLost atomic.Bool
 	origin
 	// ended is closed by untrack.
 	ended chan struct{}
@@ -189,6 +194,8 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 		return nil, err
 	}
 	t.running.Store(false) // begin sets the flag for Run, but this Tx is idle until Commit
+	// The owner may call Rollback at any time, so the journal stays open as long as t is reachable.
+	runtime.AddCleanup(t, (*inflight.Journal).Close, t.journal)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.expiry = time.AfterFunc(time.Until(t.deadline()), t.expire)
@@ -263,6 +270,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	t.scope = inflight.OpenWith(x, inflight.Settings{
 		Checked: check.Checked, Repeatable: t.repeatable, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})
+	t.journal = inflight.OpenJournal(x)
 	t.running.Store(true)
 	m.open.add(t)
 
@@ -276,6 +284,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	}
 	if err != nil {
 		defer t.end()
+		t.journal.Close()
 		grace, cancel := context.WithTimeout(ctx, abortWait)
 		defer cancel()
 		// The transaction is empty, so it is harmless if this request fails and the transaction times out.

@@ -123,7 +123,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		if failure != nil {
 			receipt = failedReceipt(in.call.XID)
 		} else {
-			receipt = in.scope.Reply(final)
+			receipt = in.scope.Reply(final) + in.scope.NoWorkNote(final)
 		}
 	}()
 	txstack.Run(func() { err = handle() })

@@ -234,8 +234,11 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ctx := o.context()
-	if o.call.Repeatable && confirmsRepeatable(o.call.XID, headers) {
+	if o.call.Repeatable && hasNote(headers, ext.RepeatableNote(xid.ID(o.call.XID))) {
 		o.repeatable = true
+	}
+	if hasNote(headers, ext.NoWorkNote(xid.ID(o.call.XID))) {
+		o.call.LeftNoWork()
 	}
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
 	if kind == receiptRevoked && err == nil { // The reply began as a success, but the handler failed later.
@@ -343,6 +346,7 @@ func (o *Outgoing) settleWithoutReceipt(ctx context.Context, refusal error) {
 // complete receipt, fail calls Lose instead of Withdraw, which also records that the
 // call may have left unmarked branches.
 func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
+	inflight.JournalOf(o.call.XID).NoteFailedCall(o.receipt)
 	switch {
 	case receipt != nil && len(receipt.Unverified) == 0:
 		o.call.Withdraw()

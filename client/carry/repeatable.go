@@ -7,16 +7,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Java services and services without the middleware do not report their queries to the coordinator. So in a
 // transaction with repeatable reads, each reply must confirm the level.
 
-// confirmsRepeatable reports whether the reply's headers have the note of transaction x.
-func confirmsRepeatable(x string, headers []map[string][]string) bool {
-	note := ext.RepeatableNote(xid.ID(x))
+// hasNote reports whether a note follows the receipt in the reply's headers.
+func hasNote(headers []map[string][]string, note string) bool {
 	for text := range receiptValues(headers) {
 		if text == note {
 			return true

@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Check carries Qiao's extension fields of a begin or commit request from package tm
+// Check carries Qiao's extension fields of a request from package tm
 // to the client, and the result back. It travels in the request's context.
 //
 // The embedded ext.Commit has the fields to send, above all the receipt: the list of
@@ -25,6 +25,10 @@ type Check struct {
 	// Answered is true if the coordinator has responded to the request itself. It is false if the outcome is unknown,
 	// or known only from a status query.
 	Answered bool
+	// InDoubt is true if an earlier copy of a commit request may have been carried out.
+	InDoubt bool
+	// Undoing is from the response to a commit, a rollback or a status query.
+	Undoing ext.Undoing
 	ext.Verdict
 }
 

@@ -111,6 +111,7 @@ var examples = []example{
 	golden(ParseReadChecked, ReadChecked{AllBranches: true}, "qiao-all-branches=1"),
 	golden(ParseInvalid, Invalid{"why", true}, "qiao-invalid=why&qiao-permanent=1"),
 	golden(ParseBegin, Begin{Repeatable: true}, "qiao-repeatable=1"),
+	golden(ParseUndoing, Undoing{"42 zz:2", true}, "qiao-restored=1&qiao-undoing=42 zz:2"),
 	golden(ParseVerdict, Verdict{Validates: true}, "qiao-repeatable=1"),
 	golden(ParseCommit, Commit{Receipt: &Receipt{Transaction: 42}, Checked: true, Repeatable: true}, "qiao-receipt=repeatable 42&qiao-checked=1&qiao-repeatable=1"),
 	golden(ParseCheckDecided, CheckDecided{Statement: "DELETE"}, "qiao-decided=0&qiao-wait=0&qiao-statement=DELETE"),

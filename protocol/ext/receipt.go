@@ -112,6 +112,10 @@ func RepeatableNote(transaction int64) string {
 	return strconv.FormatInt(transaction, 10) + " repeatable"
 }
 
+// NoWorkNote returns the note by which a handler whose write was refused confirms that it has left nothing to undo, not
+// even through a failed call. It follows the final receipt in Qiao-Receipt, after a comma.
+func NoWorkNote(transaction int64) string { return strconv.FormatInt(transaction, 10) + " no-work" }
+
 // MaxCallTimeout is the largest value of the parameter "timeout" in Qiao-Call. This value also means that the caller
 // has no timeout.
 const MaxCallTimeout = 24 * time.Hour

@@ -305,6 +305,29 @@ func ParseOutcome(h Head) (Outcome, bool) {
 	return e, h[protocol.HeadStatus] != ""
 }
 
+// Undoing tells the initiator which branches a rollback covers, so that it notices if the store has lost some. It is sent
+// with the successful response to GlobalCommit, GlobalRollback and GlobalStatus if the transaction rolls back. Only the
+// node that has decided the rollback sends it, and only for its recent decisions.
+type Undoing struct {
+	// A receipt that counts the marked branches that the store had at the decision.
+	Branches string `head:"qiao-undoing"`
+	// The transaction was undecided in a restored backup, so it may have had more branches than the store knows.
+	Restored bool `head:"qiao-restored"`
+}
+
+// UndoingOf returns the Undoing for a rollback of the branches that r counts.
+func UndoingOf(r Receipt) Undoing { return Undoing{Branches: r.encode(maxCommitReceiptBytes)} }
+
+// Head encodes e.
+func (e Undoing) Head() Head {
+	return putNonEmpty(nil, protocol.HeadUndoing, e.Branches, protocol.HeadRestored, flagText(e.Restored))
+}
+
+// ParseUndoing decodes h.
+func ParseUndoing(h Head) Undoing {
+	return Undoing{Branches: h[protocol.HeadUndoing], Restored: h[protocol.HeadRestored] != ""}
+}
+
 // Register is sent with BranchRegister. If another transaction holds the rows, the response is Seata's usual failure,
 // with a Conflict added.
 type Register struct {

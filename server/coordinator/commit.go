@@ -10,7 +10,8 @@ import (
 
 // commitRequest holds the state of a GlobalCommit request until its reply is sent.
 type commitRequest struct {
-	c *Coordinator
+	c   *Coordinator
+	xid string
 	// qiao is true if the client understands Qiao's protocol extensions, and http if
 	// it has called over HTTP. hasReceipt is true if the request included a receipt,
 	// the list of work that the initiator expects to commit.
@@ -32,7 +33,7 @@ func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, extension ex
 		Periods: extension.Periods, RollbackOnFailedCalls: extension.RollbackOnFailedCalls,
 	}
 	c.enqueue(m.XID, e, &commitRequest{
-		c: c, qiao: from.Qiao, http: from.overHTTP(), hasReceipt: extension.Receipt != nil, repeatable: extension.Repeatable, reply: reply,
+		c: c, xid: m.XID, qiao: from.Qiao, http: from.overHTTP(), hasReceipt: extension.Receipt != nil, repeatable: extension.Repeatable, reply: reply,
 	})
 }
 
@@ -51,6 +52,7 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	// nothing.
 	neverCommitted := r.Status == protocol.StatusFinished && c.orderedStore != nil
 	head := outcomeHead(q.qiao || q.hasReceipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
+	head = c.rollbacks.describe(head, q.qiao, q.xid, r.Status)
 	if q.hasReceipt {
 		maps.Copy(head, ext.Verdict{
 			Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call, Validates: q.repeatable, Invalid: q.invalid,

@@ -181,6 +181,7 @@ type Coordinator struct {
 	due           dueLoop
 	resourceWaits resourceWaits   // the transactions whose phase two waits for a resource
 	locks         lockWaits       // the queue of requests that wait for row locks
+	rollbacks     recentRollbacks // the branches that recent rollbacks covered
 	dirty         dirtyRows       // the rows whose uncommitted values were recently discarded
 	splits        splitCommits    // the recent commits of which a query may have seen only a part
 	xa            xaCommits       // the XA branches whose commits can affect a query

@@ -283,7 +283,8 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, extensio
 			reply(result, c.refusalHead(qiao, http, r, err))
 			return
 		}
-		reply(result, outcomeHead(qiao, ext.Outcome{Status: r.Status, Conflict: conflict}))
+		head := outcomeHead(qiao, ext.Outcome{Status: r.Status, Conflict: conflict})
+		reply(result, c.rollbacks.describe(head, qiao, m.XID, r.Status))
 	})
 }
 
@@ -466,7 +467,7 @@ func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.G
 	if err == nil {
 		result.Status = compatibleStatus(qiao, txn.Status(&s))
 	}
-	reply(result, c.failureHead(qiao, err))
+	reply(result, c.rollbacks.describe(c.failureHead(qiao, err), qiao, m.XID, result.Status))
 }
 
 // lockQueryRequest holds the state of a plain GlobalLockQuery, which asks whether rows are free of other transactions'

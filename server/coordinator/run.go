@@ -382,6 +382,9 @@ func (l *lane) runEffects() {
 	}
 
 	for _, pending := range f.effects {
+		if _, byOperator := pending.call.event.(txn.Operate); byOperator {
+			l.c.rollbacks.addIfRestored(l.xid, l.run.state.Global.Labels)
+		}
 		replied := false
 		for _, e := range pending.effects {
 			switch e := e.(type) {
@@ -401,6 +404,7 @@ func (l *lane) runEffects() {
 				// recorded reads.
 				l.c.initiators.forget(l.xid)
 				l.c.forgetReads(l.xid)
+				l.c.rollbacks.add(l.xid, e.Undoing)
 				l.c.locks.step(lockqueue.Decided{XID: l.xid, Status: e.Status})
 				wakesLockWaiters = true
 				late := isTimeoutRollback(pending.call.event, e.Status)

@@ -153,7 +153,7 @@ func become(to protocol.GlobalStatus) action {
 	return action{name: "become " + to.String(), targetStatus: always(to), run: func(st *step) {
 		g := st.global()
 		if g.Status == protocol.StatusBegin {
-			st.emit(Decided{Status: to})
+			st.emit(decidedAs(st.state, to))
 			g.Labels = withParticipants(st.state).WithResources(st.state.Branches)
 		}
 		st.storeCause()
@@ -167,7 +167,7 @@ func become(to protocol.GlobalStatus) action {
 func finish(outcome protocol.GlobalStatus) action {
 	return action{name: "finish " + outcome.String(), targetStatus: always(outcome), run: func(st *step) {
 		if st.state.Global.Status == protocol.StatusBegin {
-			st.emit(Decided{Status: outcome})
+			st.emit(decidedAs(st.state, outcome))
 		}
 		st.storeCause()
 		finishWith(st, outcome)

@@ -72,7 +72,11 @@ type Order struct {
 }
 
 // Decided notifies observers that a transaction has been decided. Status shows whether it commits or rolls back.
-type Decided struct{ Status protocol.GlobalStatus }
+type Decided struct {
+	Status protocol.GlobalStatus
+	// Undoing counts the branches of a rollback. It is zero for a commit.
+	Undoing ext.Undoing
+}
 
 // Ended notifies observers that the coordinator has no more work for a transaction. Either the transaction has
 // finished, or it waits for an operator, and Evidence gives the reason.

@@ -38,6 +38,8 @@ type Call struct {
 	firstPeriod, lastPeriod int
 	// mayOutlast is true if the called service may keep working after it has replied, as with a stream.
 	mayOutlast bool
+	// leftNoWork is true if the call is known to have registered no branch, directly or through other calls.
+	leftNoWork bool
 }
 
 // Outcome is the result of a call so far. It can change, for example when a reply breaks after its headers.
@@ -115,6 +117,9 @@ func (c *Call) Describe(request Request) { c.request = request }
 
 // MayOutlast records that the called service may keep working after it has replied.
 func (c *Call) MayOutlast() { c.mayOutlast = true }
+
+// LeftNoWork records that the call has registered no branch, directly or through other calls.
+func (c *Call) LeftNoWork() { c.leftNoWork = true }
 
 // Settle records the outcome of c, and replaces any earlier outcome together with its contribution to the receipt. A
 // Verified call contributes the reply's receipt. An Unverified or Replayed call contributes its own path as unverified.

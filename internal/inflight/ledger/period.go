@@ -46,6 +46,11 @@ const excusedPath = "zzzzzz."
 // service may do work at any time, and the scope does not learn the outcome.
 func (l *Ledger) HandOn() { l.handedOn = true }
 
+// ReachedOthers reports whether another service has received the transaction, and may have registered branches.
+func (l *Ledger) ReachedOthers() bool {
+	return l.handedOn || slices.ContainsFunc(l.calls, func(c *Call) bool { return !c.leftNoWork })
+}
+
 // excusesAllPeriods reports whether the scope may have unmarked branches that belong to none of its recorded calls.
 func (l *Ledger) excusesAllPeriods() bool { return l.handedOn || l.unmarkedBranches > 0 }
 
