@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -24,9 +25,16 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
+// usedURLs is the set of the URLs that listen has returned.
+var usedURLs sync.Map
+
+// listen serves h at a URL that no earlier test has had, because the process remembers which routes give receipts.
 func listen(t *testing.T, h nethttp.Handler) string {
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
+	if _, used := usedURLs.LoadOrStore(server.URL, nil); used {
+		return listen(t, h)
+	}
 	return server.URL
 }
 
