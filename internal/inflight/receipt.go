@@ -169,6 +169,17 @@ func (s *Scope) LostCall() string {
 	return s.ledger.LostCall()
 }
 
+// ServesRetry reports whether s is the scope of a handler in a transaction that retries a rolled-back transaction.
+func (s *Scope) ServesRetry() bool { return s.UsesReceipts() && s.config.Retry && s.config.IsHandler() }
+
+// NoteLookup records that the handler has looked at data that its service writes. If it then does no work, its reply
+// is not taken for a cached one.
+func (s *Scope) NoteLookup() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ledger.NoteLookup()
+}
+
 // Attempts holds the initiator's record of the earlier, rolled-back attempts of a
 // transaction. A retry uses it to notice a call that no longer does any work,
 // because it gets a cached reply. The zero value means that there were no earlier

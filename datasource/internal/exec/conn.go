@@ -134,6 +134,9 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	if err := c.source.Watch.Admit(scope.XID, writes); err != nil {
 		return nil, err
 	}
+	if scope.XID != "" {
+		c.noteLookups(scope, statements)
+	}
 	if scope.XID == "" || !writes {
 		return nil, nil
 	}

@@ -30,6 +30,8 @@ type Source struct {
 	//   - oversizedQueries holds the queries whose last result had too many rows to check.
 	warnedStatements, reloadedQueries, oversizedQueries statementSet
 	warnedOfFallback                                    sync.Once
+	// writtenTables is the set of the names of the tables that global transactions have written. See noteLookups.
+	writtenTables sync.Map
 	// warnedLoads holds the queries that reportLostLoads has logged.
 	warnedLoads statementSet
 	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is

@@ -65,6 +65,8 @@ type Ledger struct {
 	// markIssued is true once a request key carries the scope's mark. A branch may then exist even if branches is 0,
 	// because the response to its registration may have been lost.
 	markIssued bool
+	// lookedUp is set by NoteLookup.
+	lookedUp bool
 	// branches counts the confirmed registrations.
 	branches uint64
 	// unmarkedBranches counts the branches that the coordinator has stored without their mark.
@@ -143,10 +145,10 @@ func (l *Ledger) HasStarted() bool { return l.HasBranches() || l.HasCalls() || l
 func (l *Ledger) Receipt() ext.Receipt { return l.receipt(l.config.UsesReceipts() /* listSelf */) }
 
 // Seal records that the scope's function or handler has returned, and returns the final receipt. That receipt lists the
-// scope only if it has issued a mark. For the effects on later work, see IssueMark and Settle.
+// scope only after IssueMark or NoteLookup. For the effects on later work, see IssueMark and Settle.
 func (l *Ledger) Seal() ext.Receipt {
 	l.sealed = true
-	return l.receipt(l.markIssued /* listSelf */)
+	return l.receipt(l.markIssued || l.lookedUp /* listSelf */)
 }
 
 // Unseal undoes Seal.

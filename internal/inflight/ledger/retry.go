@@ -14,7 +14,8 @@ import (
 // The evidence is the receipt, a reply header that names the transaction and counts
 // the branches that the call has registered. A reply is suspect if its receipt names
 // another transaction (the outcome Replayed). It is also suspect if the receipt
-// counts no branch, although the same request did work in an earlier attempt.
+// lists no scope, although the same request did work in an earlier attempt. A handler
+// that has looked at its data and found nothing to do lists its scope without a branch.
 
 // Request identifies a call across the attempts of a transaction.
 type Request struct {
@@ -44,6 +45,10 @@ func (l *Ledger) RequestsWithWork(orphanedCall string) RequestSet {
 	}
 	return requests
 }
+
+// NoteLookup records that the handler has looked at data that its service writes, which makes the final receipt list the
+// scope even without a branch.
+func (l *Ledger) NoteLookup() { l.lookedUp = true }
 
 // StoredReply returns the name of the first call that seems to have received a cached reply from an earlier attempt.
 // Such a call either has the outcome Replayed, or was expected to do work and has done none.
@@ -80,11 +85,11 @@ func (l *Ledger) expectsWork(request Request) bool {
 // hasWork reports whether the call's receipt counts at least one branch.
 func (c *Call) hasWork() bool { return c.receipt.HasWork() }
 
-// provesNoWork reports whether the call's receipt proves that the call did no work.
+// provesNoWork reports whether the call's receipt proves that the call neither did work nor looked for any.
 // That is possible only under the branch type AT, because under other types writes
 // do not register branches. The receipt must also have no unverified paths, which
 // stand for further calls whose work is unknown.
 func (c *Call) provesNoWork() bool {
 	isAT := c.header.BranchType == ""
-	return isAT && c.outcome == Verified && !c.hasWork() && len(c.receipt.Unverified) == 0
+	return isAT && c.outcome == Verified && !c.hasWork() && len(c.receipt.Scopes) == 0 && len(c.receipt.Unverified) == 0
 }
