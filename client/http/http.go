@@ -16,7 +16,6 @@
 package http
 
 import (
-	"context"
 	"fmt"
 	nethttp "net/http"
 	"reflect"
@@ -189,12 +188,4 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 			httpreply.ServeUnwrapped(ctx, w, in, func() { next.ServeHTTP(w, r) })
 		}
 	})
-}
-
-// Join returns a context for the request's handler that carries the caller's global transaction. Use it with routers
-// that have their own form of middleware. If Join returns an error, which comes from Policy.Join, refuse the request.
-//
-// With Join, the reply has no receipt. To send a receipt, use [carry.Policy.Serve].
-func Join(r *nethttp.Request, cfg Config) (ctx context.Context, err error) {
-	return cfg.Join(r.Context(), carry.Headers(r.Header))
 }

@@ -76,7 +76,8 @@ func (f roundTripper) RoundTrip(r *nethttp.Request) (*nethttp.Response, error) {
 // unrelated headers must cause no allocations.
 func TestOtherHeadersCostNothing(t *testing.T) {
 	r := httptest.NewRequest(nethttp.MethodGet, "/", nil)
-	join := func() { _, _ = qiaohttp.Join(r, qiaohttp.Config{}) }
+	handler := qiaohttp.Middleware(nethttp.HandlerFunc(func(nethttp.ResponseWriter, *nethttp.Request) {}), qiaohttp.Config{})
+	join := func() { handler.ServeHTTP(nil, r) }
 	few := testing.AllocsPerRun(100, join)
 	for i := range 30 {
 		r.Header.Set(fmt.Sprint("X-", i), "value")

@@ -16,6 +16,7 @@ import (
 
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -162,6 +163,37 @@ func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 	l.requireEntries(t, 1)
 }
 
+func TestARetryMayFindThatItsWorkIsDone(t *testing.T) {
+	for query, stored := range map[string]bool{
+		"SELECT COUNT(*) FROM entry":                               false,
+		"INSERT INTO entry (id) VALUES (7) ON CONFLICT DO NOTHING": false,
+		"SELECT COUNT(*) FROM login":                               true,
+	} {
+		l := openLedger(t, "AT", true)
+		outside := datasource.AllowLocal(t.Context())
+		_, err := l.db.ExecContext(outside, "CREATE TABLE login (id BIGINT PRIMARY KEY)")
+		require.NoError(t, err)
+		create := once(l.add)
+		call := put(ours, listen(t, joined(handle(func(ctx context.Context) error {
+			_, err := l.db.ExecContext(ctx, query)
+			return errors.Join(err, create(ctx))
+		}, "ok"))))
+		attempts := 0
+		err = l.app.TM().Run(t.Context(), tm.Options{Retries: 2}, conflictingOnce(func(ctx context.Context) error {
+			if attempts++; attempts == 2 { // Another request has created the row after the rollback.
+				_, err := l.db.ExecContext(outside, "INSERT INTO entry (id) VALUES (7)")
+				require.NoError(t, err)
+			}
+			return call(ctx)
+		}))
+		if stored {
+			assert.ErrorContains(t, err, "may be a stored one", query)
+		} else {
+			assert.NoError(t, err, query)
+		}
+	}
+}
+
 // The second attempt receives a reply that its own lost request has stored in the database. The transaction must still
 // succeed.
 func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
@@ -210,8 +242,28 @@ func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
 	assert.False(t, flushed(t, false, 0, "POST", "Content-Type", "text/plain"))
 	assert.True(t, flushed(t, true, 1, "POST", "Content-Type", "text/plain"))
 	assert.True(t, flushed(t, true, 0, "GET", "Content-Type", "text/plain"))
-	assert.True(t, flushed(t, true, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
-	assert.True(t, flushed(t, true, 0, "POST", "X-Accel-Buffering", "no"))
+	assert.False(t, flushed(t, true, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
+	assert.False(t, flushed(t, true, 0, "POST", "X-Accel-Buffering", "no"))
+	assert.True(t, flushed(t, false, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
+	assert.True(t, flushed(t, false, 0, "POST", "X-Accel-Buffering", "no"))
+}
+
+func TestALongReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
+	ctx, _ := carrytest.Begin(t, true)
+	reply := httptest.NewRecorder()
+	service := joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+		_, err := w.Write(make([]byte, 2<<20))
+		assert.NoError(t, err)
+		assert.Zero(t, reply.Body.Len())
+	})
+	proxy := through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+		r = r.Clone(t.Context())
+		r.ProtoMinor = 0
+		service.ServeHTTP(reply, r)
+		return reply.Result(), nil
+	}))
+	require.NoError(t, put(proxy, "http://stock")(ctx))
+	assert.Equal(t, 2<<20, reply.Body.Len())
 }
 
 // buffering imitates nginx with HTTP/1.0: it forwards the output of next as a complete reply, even if next panics.

@@ -23,6 +23,8 @@ type answer struct {
 	// request has the transaction's context, which ends when the transaction ends or the caller disconnects.
 	request *http.Request
 	cancel  context.CancelFunc
+	// endCall records the service's reply, with its receipt.
+	endCall func(status int)
 
 	// decided is true once the commit or rollback has been requested.
 	decided bool
@@ -43,6 +45,7 @@ func (a *answer) WriteHeader(status int) {
 
 	a.decided = true
 	defer a.cancel()
+	a.endCall(status)
 	err := a.decide(status)
 	if err == nil {
 		a.ResponseWriter.WriteHeader(status)

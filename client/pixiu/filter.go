@@ -16,8 +16,6 @@ import (
 	"github.com/apache/dubbo-go-pixiu/pkg/logger"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	qiaohttp "github.com/qiao-tx/qiao/client/http"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -31,7 +29,7 @@ const (
 	// None removes the transaction headers from a request, because any outside caller could name a transaction in them.
 	None Transaction = "none"
 	// Begin removes the transaction headers too, and runs the request in a new transaction. The transaction commits if
-	// the service's status is below 400, and rolls back otherwise.
+	// the service's status is below 400 and its receipt accounts for the work, and rolls back otherwise.
 	Begin Transaction = "begin"
 	// Forward passes the request's transaction on to the service. The caller commits or rolls it back.
 	Forward Transaction = "forward"
@@ -132,6 +130,8 @@ func (f *factory) PrepareFilterChain(_ *pixiuhttp.HttpContext, chain filter.Filt
 type passage struct {
 	*factory
 	answer *answer // answer is the writer that ends the transaction. It is nil unless the filter has begun one.
+	// forwards is true on a Forward route.
+	forwards bool
 }
 
 // overDubbo installs the Dubbo propagator at the first request. If it were installed earlier, Pixiu's tracing setup
@@ -146,11 +146,12 @@ func (p *passage) Decode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 	}
 	route := p.cfg.route(hc.Request)
 	if route.Transaction == Forward {
-		ctx, err := qiaohttp.Join(hc.Request, carry.Policy{})
+		ctx, err := carry.Policy{}.Join(hc.Request.Context(), carry.Headers(hc.Request.Header))
 		if err != nil {
 			return refuse(hc, pixiuhttp.BadRequest.WithError(err))
 		}
 		hc.Request = hc.Request.WithContext(ctx)
+		p.forwards = true
 		return filter.Continue
 	}
 
@@ -178,9 +179,11 @@ func (p *passage) begin(hc *pixiuhttp.HttpContext, route Route) filter.FilterSta
 	}
 	ctx, cancel := tx.Bind(hc.Request.Context())
 	hc.Request = hc.Request.WithContext(ctx)
-	hc.Request.Header[xid.Key] = []string{tx.XID()} // Assign directly, to keep the letter case that Seata uses.
-	hc.Request.Header[xid.KeyBranchType] = []string{xid.TypeAT}
-	p.answer = &answer{ResponseWriter: hc.Writer, tx: tx, request: hc.Request, cancel: cancel}
+	call := startCall(hc.Request)
+	p.answer = &answer{
+		ResponseWriter: hc.Writer, tx: tx, request: hc.Request, cancel: cancel,
+		endCall: func(status int) { endCall(call, hc, status) },
+	}
 	hc.Writer = p.answer
 	return filter.Continue
 }
@@ -199,6 +202,9 @@ const maxBody = 16 << 20
 // its end. Pixiu would otherwise forward many responses while the service is still writing them, and possibly still
 // working. The transaction must not end before the service has finished.
 func (p *passage) Encode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
+	if p.forwards {
+		vouchForDubbo(hc)
+	}
 	stream, ok := hc.TargetResp.(*pixiuclient.StreamResponse)
 	if p.answer == nil || !ok {
 		return filter.Continue

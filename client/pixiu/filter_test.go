@@ -20,7 +20,6 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
@@ -56,7 +55,12 @@ func (c *coordinator) Status(context.Context, string) (protocol.GlobalStatus, er
 // service, and stores its response in the HttpContext.
 func pass(t *testing.T, c tm.Coordinator, cfg Config, r *http.Request, service func(*pixiuhttp.HttpContext)) *http.Response {
 	t.Helper()
-	made, err := plugin{tm.New(c)}.CreateFilterFactory()
+	return passWith(t, tm.New(c), cfg, r, service)
+}
+
+func passWith(t *testing.T, m *tm.Manager, cfg Config, r *http.Request, service func(*pixiuhttp.HttpContext)) *http.Response {
+	t.Helper()
+	made, err := plugin{m}.CreateFilterFactory()
 	require.NoError(t, err)
 	*made.Config().(*Config) = cfg
 	require.NoError(t, made.Apply())
@@ -129,7 +133,7 @@ func TestTheAnswerDecides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tc := &coordinator{ends: c.ends}
 			answer := pass(t, tc, begin, httptest.NewRequest(http.MethodPost, "/order/7", nil), func(hc *pixiuhttp.HttpContext) {
-				joined, err := qiaohttp.Join(hc.Request.WithContext(context.Background()), carry.Policy{})
+				joined, err := carry.Policy{}.Join(t.Context(), carry.Headers(hc.Request.Header))
 				assert.NoError(t, err)
 				assert.Equal(t, "10.0.0.7:8091:42", xid.FromContext(joined))
 				assert.Equal(t, "10.0.0.7:8091:42", xid.FromContext(hc.Request.Context()))

@@ -49,7 +49,7 @@ func hertzCall(t *testing.T, url string) action { return post(hertzClient(t), ur
 
 func post(web *client.Client, url string) action {
 	return func(ctx context.Context) error {
-		return statusError(web.Post(carry.RequireReceipt(ctx), nil, url, nil))
+		return statusError(web.Post(ctx, nil, url, nil))
 	}
 }
 
@@ -93,6 +93,15 @@ func TestHertzForgottenMiddleware(t *testing.T) {
 	f := newFixture(t)
 	url := hertzRoute(t, func(context.Context, *app.RequestContext) {})
 	f.expect(carry.ErrNoReceipt, 0, f.takeAnd(f.ignoreError(hertzCall(t, url))))
+}
+
+func TestHertzAcceptedWithoutWork(t *testing.T) {
+	f := newFixture(t)
+	url := hertzRoute(t, qiaohertz.ServerMiddleware(carry.Policy{}), func(_ context.Context, c *app.RequestContext) { c.Status(http.StatusAccepted) })
+	f.expect(nil, 0, func(ctx context.Context) error {
+		assert.ErrorContains(t, hertzCall(t, url)(ctx), "before it had done any work")
+		return nil
+	})
 }
 
 func TestHertzTimeout(t *testing.T) {

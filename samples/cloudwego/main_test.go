@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/samples/internal/demo"
@@ -227,4 +228,37 @@ func (f fixture) stall() (handler action, awaitWrite func()) {
 func inTurn(handlers ...action) action {
 	var requests atomic.Int32
 	return func(ctx context.Context) error { return handlers[requests.Add(1)-1](ctx) }
+}
+
+func TestACallThatIsStillRunningPreventsTheCommit(t *testing.T) {
+	eachLink(t, func(t *testing.T, f fixture, serve link) {
+		arrived, release := make(chan struct{}), make(chan struct{})
+		call := serve(t, func(context.Context) error {
+			close(arrived)
+			<-release
+			return nil
+		})
+		var calls sync.WaitGroup
+		f.expect(tm.ErrRollbackOnly, 0, f.takeAnd(func(ctx context.Context) error {
+			calls.Go(func() { _ = call(context.WithoutCancel(ctx)) })
+			<-arrived
+			return nil
+		}))
+		close(release)
+		calls.Wait()
+	})
+}
+
+func TestTxtestCanRepeatACallAndLoseItsReply(t *testing.T) {
+	eachLink(t, func(t *testing.T, f fixture, serve link) {
+		call := serve(t, f.take)
+		for _, fault := range []callfault.Fault{callfault.Repeat, callfault.LoseReply} {
+			f.expect(tm.ErrMismatch, 0, func(ctx context.Context) error {
+				address, _, _ := xid.Parse(xid.FromContext(ctx))
+				defer callfault.Install(address, func(string, callfault.Kind, string) callfault.Fault { return fault })()
+				_ = call(tm.AcceptErrors(ctx))
+				return nil
+			})
+		}
+	})
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/cloudwego/kitex/transport"
 
 	"github.com/qiao-tx/qiao"
-	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/samples/cloudwego/kitex_gen/shop"
 	"github.com/qiao-tx/qiao/samples/cloudwego/kitex_gen/shop/stock"
 	"github.com/qiao-tx/qiao/samples/cloudwego/qiaohertz"
@@ -95,15 +94,11 @@ func (s *orderService) take(ctx context.Context, in orderRequest) error {
 
 // debit asks the account service to charge the customer. It returns errRefused if
 // the balance is too low.
-//
-// A receipt is a header in the reply that identifies the service's work in the
-// global transaction. With RequireReceipt, a successful reply without a receipt is
-// an error, because the service may then have worked outside of the transaction.
 func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 	var form protocol.Args
 	form.Set("customer", in.Customer)
 	form.Set("amount", fmt.Sprint(in.Quantity*demo.Price))
-	status, body, err := s.web.Post(carry.RequireReceipt(ctx), nil, s.accountURL+"/debit", &form)
+	status, body, err := s.web.Post(ctx, nil, s.accountURL+"/debit", &form)
 	if err != nil {
 		return err
 	}

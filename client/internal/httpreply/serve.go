@@ -11,7 +11,6 @@
 package httpreply
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -22,9 +21,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/errdoc"
-	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -47,7 +44,9 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	receipt, err := in.Run(r.Context(), func() error {
 		w.serve(next, r)
 		w.adoptReceipt()
-		w.checkAccepted(r)
+		if w.status == http.StatusAccepted && !IsSafe(r.Method) { // For a GET, 202 only means that earlier work is in progress.
+			in.Accepted(r.Context(), r.Method, r.URL.Path)
+		}
 		return nil
 	})
 
@@ -170,29 +169,4 @@ func IsSafe(method string) bool {
 		return true
 	}
 	return false
-}
-
-// checkAccepted reports a hazard, a warning to operators, if the handler replied 202
-// Accepted without having done any work. The handler then promises to do the work
-// later, when the transaction may have ended. If the caller uses receipts, the call also
-// fails. Seata's client sends the transaction with every call, also with those that are meant to outlast it.
-//
-// Safe methods such as GET are exempt, because their 202 only means that earlier work is still in progress.
-func (w *writer) checkAccepted(r *http.Request) {
-	ctx := r.Context()
-	acceptedWithoutWork := w.scope.Idle() && w.status == http.StatusAccepted
-	if !acceptedWithoutWork || IsSafe(r.Method) {
-		return
-	}
-	// The check applies only to the branch type AT. With other types, writes do not register branches, so the scope
-	// looks idle even if the handler has written.
-	if xid.ActiveType(ctx) != xid.TypeAT {
-		return
-	}
-
-	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
-	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.Active(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
-	if w.scope.UsesReceipts() {
-		w.scope.Fail(errors.New(cause + "; " + ext.HazardEarlyReply.Remedy()))
-	}
 }

@@ -2,6 +2,7 @@ package httpreply
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"maps"
 	"net"
@@ -30,7 +31,12 @@ const (
 	// final receipt usually goes into a header. Trailers are unreliable: proxies drop them, and decoders stop reading
 	// before them.
 	checkedBufferLimit = 1 << 20
+	// wholeReplyLimit applies to a reply that must not begin before its handler has returned. See holdsWholeReply.
+	wholeReplyLimit = 64 << 20
 )
+
+var errTooLongForHTTP10 = errors.New("the reply is too long for HTTP/1.0, over which a broken reply looks complete; " +
+	"let the proxy speak HTTP/1.1 (nginx: proxy_http_version 1.1)")
 
 // writer is the http.ResponseWriter that Serve passes to the handler. It buffers the status, headers and body until the
 // handler returns, so that the final receipt can be added to the headers. If the buffer overflows or the handler
@@ -128,6 +134,12 @@ func (w *writer) Write(p []byte) (int, error) {
 		keepLastWrite = false
 	case w.headerSent:
 		// The reply has already started, so the limit stays 0.
+	case w.holdsWholeReply():
+		if w.written > wholeReplyLimit {
+			w.scope.Fail(errTooLongForHTTP10)
+			return 0, errTooLongForHTTP10
+		}
+		limit = wholeReplyLimit
 	case keepLastWrite || w.scope.Checked():
 		limit = checkedBufferLimit
 	default:
@@ -177,8 +189,12 @@ func (w *writer) FlushError() error {
 	return http.NewResponseController(w.base).Flush()
 }
 
+// holdsWholeReply reports whether the reply stays buffered until the handler returns, even if it is a stream. Otherwise
+// a checked transaction could commit half of the work of a handler whose process has died.
+func (w *writer) holdsWholeReply() bool { return w.unsafeHTTP10 && w.scope.Checked() }
+
 // ignoresFlush reports whether to ignore a flush, and keep the reply to an unsafe HTTP/1.0 request buffered until the
-// handler returns. This applies unless the handler declares that the reply is a stream. nginx, which uses HTTP/1.0 by
+// handler returns. A transaction that is not checked exempts a reply that the handler declares as a stream. nginx, which uses HTTP/1.0 by
 // default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
 	if !w.unsafeHTTP10 || w.headerSent {
@@ -186,7 +202,7 @@ func (w *writer) ignoresFlush() bool {
 	}
 	isStream := strings.HasPrefix(w.headerSnapshot.Get("Content-Type"), "text/event-stream") ||
 		w.headerSnapshot.Get("X-Accel-Buffering") == "no"
-	return !isStream
+	return !isStream || w.holdsWholeReply()
 }
 
 // release passes everything that the handler has written so far to base. If this starts the reply, the headers carry a

@@ -12,9 +12,11 @@
 package qiaohertz
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/cloudwego/hertz/pkg/app"
 	"github.com/cloudwego/hertz/pkg/app/client"
@@ -39,11 +41,17 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 		// If the handler flushes its response early, this provisional receipt is sent. If the handler fails afterwards,
 		// Run revokes the receipt at the coordinator.
 		c.Header(carry.KeyReceipt, in.Provisional())
+		// A Java caller reads no receipt, so the server must notice if it gives up. Hertz cancels ctx only with
+		// server.WithSenseClientDisconnection.
+		in.Watch(ctx, time.Time{})
 		var receipt string
 		// After a panic the receipt is empty, which deletes the header.
 		defer func() { c.Header(carry.KeyReceipt, receipt) }()
 		receipt, err = in.Run(ctx, func() error {
 			c.Next(ctx)
+			if c.Response.StatusCode() == http.StatusAccepted && mayWrite(&c.Request) {
+				in.Accepted(ctx, string(c.Method()), string(c.Path()))
+			}
 			return nil
 		})
 		// A hijacked writer may already have sent the response, so its status cannot
@@ -58,7 +66,7 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 // the server's work is accepted as part of the transaction. Add this middleware before any middleware that retries, so
 // that only the last reply is accepted.
 func ClientMiddleware(next client.Endpoint) client.Endpoint {
-	return func(ctx context.Context, req *protocol.Request, resp *protocol.Response) error {
+	return func(ctx context.Context, req *protocol.Request, resp *protocol.Response) (err error) {
 		if xid.Owner(ctx) == "" { // ctx works for no global transaction
 			return next(ctx, req, resp)
 		}
@@ -68,8 +76,12 @@ func ClientMiddleware(next client.Endpoint) client.Endpoint {
 		}
 
 		header := headerMap(req.Header.VisitAll)
-		ctx, call := carry.Send(ctx, fmt.Sprintf("%s %s%s", req.Method(), req.Host(), req.Path()), header)
-		if req.Header.IsGet() || req.Header.IsHead() {
+		name := fmt.Sprintf("%s %s%s", req.Method(), req.Host(), req.Path())
+		ctx, call := carry.Send(ctx, name, header)
+		if mayWrite(req) {
+			done := carry.Running(ctx, name)
+			defer func() { done(cmp.Or(err, statusError(resp))) }()
+		} else {
 			call.MayBeCached() // a cache may reply in place of the server, with another transaction's receipt
 		}
 		// Replace removes the transaction headers of an earlier call from the map, and returns this call's headers.
@@ -85,7 +97,7 @@ func ClientMiddleware(next client.Endpoint) client.Endpoint {
 			defer req.Header.Del(pair[0]) // the caller may reuse the request outside of the transaction
 		}
 
-		if err := next(ctx, req, resp); err != nil {
+		if err := call.Transmit(func(bool) error { return next(ctx, req, resp) }); err != nil {
 			return call.Done(err)
 		}
 		return takeReceipt(call, resp)
@@ -100,13 +112,25 @@ func takeReceipt(call *carry.Outgoing, resp *protocol.Response) error {
 	case status >= http.StatusBadRequest:
 		// Record the call as failed, so that its work is not accepted. The
 		// application checks the status itself.
-		_ = call.Done(fmt.Errorf("status %d", status), header)
+		_ = call.Done(statusError(resp), header)
 		return nil
 	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:
 		call.Pending(header) // Routers redirect before any middleware runs, so this reply need not have a receipt.
 		return nil
 	}
 	return call.Done(nil, header, headerMap(resp.Header.Trailer().VisitAll))
+}
+
+func mayWrite(req *protocol.Request) bool {
+	return !req.Header.IsGet() && !req.Header.IsHead() && !req.Header.IsOptions() && !req.Header.IsTrace()
+}
+
+// statusError returns an error if the reply's status is 400 or above.
+func statusError(resp *protocol.Response) error {
+	if status := resp.StatusCode(); status >= http.StatusBadRequest {
+		return fmt.Errorf("status %d", status)
+	}
+	return nil
 }
 
 // headerMap copies Hertz headers into a map. visitAll is the VisitAll method of the headers.

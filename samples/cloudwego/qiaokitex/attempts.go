@@ -32,6 +32,8 @@ type attempts struct {
 	mu       sync.Mutex
 	ended    []attempt
 	returned bool // the call has returned to the application
+	// done ends the record of markRunning. It is nil before the first attempt.
+	done func(error)
 }
 
 type attemptsKey struct{}
@@ -55,6 +57,9 @@ func (attemptTracer) Finish(ctx context.Context) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.returned = true
+	if all.done != nil {
+		defer all.done(chosen.Stats().Error())
+	}
 	for _, a := range all.ended {
 		// The application has seen this attempt's outcome only if Kitex chose the
 		// attempt, and did not replace its result with another error, such as a
@@ -63,6 +68,19 @@ func (attemptTracer) Finish(ctx context.Context) {
 		if !reachedCaller {
 			_ = a.call.Done(errDiscarded) // reporting a failure withdraws the receipt
 		}
+	}
+}
+
+// markRunning records at a call's first attempt that the call is running, until it returns to the application.
+func markRunning(ctx context.Context, name string) {
+	all, ok := ctx.Value(attemptsKey{}).(*attempts)
+	if !ok {
+		return
+	}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.done == nil && !all.returned {
+		all.done = carry.Running(ctx, name)
 	}
 }
 

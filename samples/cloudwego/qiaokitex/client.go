@@ -24,6 +24,7 @@ import (
 	"github.com/cloudwego/kitex/pkg/remote"
 	"github.com/cloudwego/kitex/pkg/remote/trans/nphttp2"
 	"github.com/cloudwego/kitex/pkg/remote/trans/nphttp2/metadata"
+	"github.com/cloudwego/kitex/pkg/retry"
 	"github.com/cloudwego/kitex/pkg/rpcinfo"
 	"github.com/cloudwego/kitex/pkg/transmeta"
 	"github.com/cloudwego/kitex/transport"
@@ -69,7 +70,17 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 			send = sendGRPC
 		}
 		ctx, call := carry.Send(carry.RequireReceipt(ctx), name, nil)
-		header, err := send(ctx, call, func(ctx context.Context) error { return next(ctx, args, result) })
+		markRunning(ctx, name)
+		var header map[string][]string
+		invoke := func(ctx context.Context) error { return next(ctx, args, result) }
+		err := call.Transmit(func(discard bool) (err error) {
+			if discard { // Kitex decodes only one reply for each CtxRespOp.
+				_, err = send(context.WithValue(ctx, retry.CtxRespOp, new(int32)), call, invoke)
+				return err
+			}
+			header, err = send(ctx, call, invoke)
+			return err
+		})
 
 		// A business error or a Thrift exception is a failure too, although Kitex does not return it as err here.
 		failure := err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/bytedance/gopkg/cloud/metainfo"
 	"github.com/cloudwego/kitex/pkg/endpoint"
@@ -68,6 +69,9 @@ func (s ServerSuite) middleware(next endpoint.Endpoint) endpoint.Endpoint {
 			return fmt.Errorf("%w: it is a stream; if the method is unary, generate its code with a newer kitex", ErrUnsupported)
 		}
 
+		if !overTTHeader { // A Java caller reads no receipt, so the server must notice if it hangs up.
+			in.Watch(ctx, time.Time{})
+		}
 		receipt, err := in.Run(ctx, func() error { return next(ctx, args, result) })
 		// Send no receipt after a panic. Kitex turns the panic into an error, and with a receipt a caller that uses
 		// tm.AcceptErrors would commit the handler's unfinished work.
