@@ -155,7 +155,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 		g.lockQueries(d, cached, uncachedXIDs, &foreignWrite),
 		s.fullRecordQueries(uncachedXIDs, g.before),
 		tombstoneQueries(d, begun, g.tombstones),
-		holderQueries(d, g.collectWantedRows(), omitSharers, g.holders),
+		holderQueries(d, s.rowKeys.fitAll(g.collectWantedRows()), omitSharers, g.holders),
 		g.idempotencyKeyQueries(d),
 	)
 	if err := d.runQueries(ctx, tx, queries...); err != nil {
@@ -213,7 +213,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, cached map[s
 	if len(stale) > 0 {
 		slices.Sort(stale)
 		clear(g.holders) // read the holders again: they may have changed during the wait for the transactions' rows
-		if err := d.runQueries(ctx, tx, slices.Concat(s.fullRecordQueries(stale, g.before), holderQueries(d, g.collectWantedRows(), omitSharers, g.holders))...); err != nil {
+		if err := d.runQueries(ctx, tx, slices.Concat(s.fullRecordQueries(stale, g.before), holderQueries(d, s.rowKeys.fitAll(g.collectWantedRows()), omitSharers, g.holders))...); err != nil {
 			return fmt.Errorf("read the transactions that others changed: %w", err)
 		}
 	}

@@ -253,11 +253,11 @@ func TestTablesAreChecked(t *testing.T) {
 
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
-		long := storage.Branch{ID: 200, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:" + strings.Repeat("桥", 513), Locked: true}
+		long := storage.Branch{ID: 200, Type: protocol.TypeAT, ResourceID: strings.Repeat("桥", 257), LockKey: "t:1", Locked: true}
 		err = s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: 1, Add: []storage.Branch{long}})
 		require.ErrorIs(t, err, ErrTooLong)
-		require.ErrorContains(t, err, "lock_table.pk takes 512 characters")
-		long.LockKey = "t:" + strings.Repeat("桥", 512)
+		require.ErrorContains(t, err, "branch_table.resource_id takes 256 characters")
+		long.ResourceID = strings.Repeat("桥", 256)
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: 1, Add: []storage.Branch{long}}))
 		second := open(t, cfg)
 		got, err := second.Load(t.Context(), state.XID)

@@ -181,7 +181,7 @@ func (s *Store) FirstConflict(ctx context.Context, x string, rows []storage.RowK
 }
 
 func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey, harmless func(*storage.LockHeld) bool) error {
-	holders, err := s.holdersOf(ctx, rows)
+	holders, err := s.holdersOf(ctx, s.rowKeys.fitAll(rows))
 	if err != nil {
 		return s.wrapFailure("check the row locks", err)
 	}
@@ -311,6 +311,7 @@ func (s *Store) visitPage(ctx context.Context, ids []int64, f func(storage.State
 // ScanLocks implements storage.Store.
 func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
 	last := ""
+	originals := originalKeys{}
 	for {
 		if err := s.checkOpen(ctx); err != nil {
 			return err
@@ -335,7 +336,11 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 		}
 		for _, h := range page {
 			for _, lock := range h.locks() {
-				if !f(h.row, lock) {
+				row, err := originals.find(ctx, s, h.row, lock.XID)
+				if err != nil {
+					return err
+				}
+				if !f(row, lock) {
 					return nil
 				}
 			}

@@ -24,7 +24,7 @@ type keyComparison struct {
 	ignoresTrailingSpaces bool
 	// foldsCharacters is true if strings can be equal for reasons other than trailing spaces, as 'A' and 'a' can.
 	foldsCharacters bool
-	// characters is the length of the column.
+	// characters is the length of the column, or 0 if it has no limit.
 	characters int64
 }
 
@@ -32,7 +32,7 @@ type keyComparison struct {
 func (w widths) rowKeyComparison(ctx context.Context, q querier, d *dialect) (keyComparison, error) {
 	column := w["lock_table.row_key"]
 	if column.collation == "" {
-		return keyComparison{}, nil
+		return keyComparison{characters: column.characters}, nil
 	}
 	c := keyComparison{collation: column.collation, characters: column.characters, foldsCharacters: !strings.HasSuffix(column.collation, "_bin")}
 	st := d.statement("SELECT ").add(c.collated(d, "a")).add("=").add(c.collated(d, "a "))
@@ -74,15 +74,16 @@ func (c keyClasses) representative(row storage.RowKey) storage.RowKey {
 // maxWeights is the largest number of row keys that weigh sends in one statement.
 const maxWeights = 100
 
-// classes groups the given row keys into equivalence classes. It sorts rows in place, and queries the database only if
-// c.foldsCharacters is set.
+// classes groups the given row keys into equivalence classes, whose representatives fit into the column. It sorts rows in
+// place, and queries the database only if c.foldsCharacters is set.
 func (c keyComparison) classes(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) (keyClasses, error) {
-	if !c.foldsCharacters && !c.ignoresTrailingSpaces {
+	if !c.foldsCharacters && !c.ignoresTrailingSpaces && !slices.ContainsFunc(rows, c.isOverlong) {
 		return nil, nil
 	}
 	slices.Sort(rows)
 	rows = slices.Compact(rows)
-	weights, err := c.weighAll(ctx, q, d, rows)
+	stored := c.fitAll(rows)
+	weights, err := c.weighAll(ctx, q, d, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (c keyComparison) classes(ctx context.Context, q querier, d *dialect, rows 
 	all := make(keyClasses, len(rows))
 	for i, row := range rows {
 		if _, known := representatives[weights[i]]; !known {
-			representatives[weights[i]] = row
+			representatives[weights[i]] = stored[i]
 		}
 		all[row] = representatives[weights[i]]
 	}
@@ -104,7 +105,11 @@ func (c keyComparison) weighAll(ctx context.Context, q querier, d *dialect, rows
 	weights := make([]string, 0, len(rows))
 	if !c.foldsCharacters {
 		for _, row := range rows {
-			weights = append(weights, strings.TrimRight(string(row), " "))
+			weight := string(row)
+			if c.ignoresTrailingSpaces {
+				weight = strings.TrimRight(weight, " ")
+			}
+			weights = append(weights, weight)
 		}
 		return weights, nil
 	}

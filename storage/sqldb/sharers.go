@@ -39,9 +39,9 @@ type sharedRow struct {
 }
 
 // readSharers locks and reads the shared rows that the group wants, or that its transactions hold.
-func (g *group) readSharers(ctx context.Context, tx querier, d *dialect) error {
+func (g *group) readSharers(ctx context.Context, tx querier, d *dialect, c keyComparison) error {
 	g.sharedRows = map[storage.RowKey]*sharedRow{}
-	if err := g.lockSharers(ctx, tx, d, append(g.hiddenRows(), g.unreadGuards()...)); err != nil {
+	if err := g.lockSharers(ctx, tx, d, append(c.fitAll(g.hiddenRows()), g.unreadGuards()...)); err != nil {
 		return err
 	}
 

@@ -107,8 +107,6 @@ func TestSeatasOwnTables(t *testing.T) {
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
 		for column, b := range map[string]storage.Branch{
-			"lock_table.pk takes 36":           {ID: 200, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1234567890123456789012345678901234567", Locked: true},
-			"lock_table.table_name takes 32":   {ID: 200, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t12345678901234567890123456789012:1", Locked: true},
 			"lock_table.row_key takes 128":     {ID: 200, Type: protocol.TypeAT, ResourceID: fmt.Sprintf("%0120d", 1), LockKey: "table:1", Locked: true},
 			"branch_table.client_id takes 64":  {ID: 200, Type: protocol.TypeAT, ResourceID: "db", ClientID: fmt.Sprintf("%065d", 1)},
 			"branch_table.branch_type takes 8": {ID: 200, Type: protocol.TypeSagaAnnotation, ResourceID: "db"},

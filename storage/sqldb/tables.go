@@ -166,12 +166,22 @@ type width struct {
 	collation  string
 }
 
+// truncate shortens a text that only describes a row, so that it fits into its column.
+func (w widths) truncate(column, text string) string {
+	if c, limited := w[column]; limited && isLonger(text, c.characters) {
+		return string([]rune(text)[:c.characters])
+	}
+	return text
+}
+
+func isLonger(text string, characters int64) bool {
+	return int64(len(text)) > characters && int64(utf8.RuneCountInString(text)) > characters
+}
+
 // fitName adapts a transaction's name to its column: it truncates the name, and replaces unsupported characters with "?".
 // The name is only descriptive, so it should never prevent a begin. Java's coordinator truncates it, too.
 func (w widths) fitName(text string) string {
-	if c, limited := w["global_table.transaction_name"]; limited && int64(utf8.RuneCountInString(text)) > c.characters {
-		text = string([]rune(text)[:c.characters])
-	}
+	text = w.truncate("global_table.transaction_name", text)
 	maxRune := w.maxNameRune()
 	return strings.Map(func(r rune) rune {
 		if r > maxRune {
@@ -264,8 +274,11 @@ func (w widths) checkBranch(b *storage.Branch) error {
 		return nil
 	}
 	return storage.EachRow(b.LockKey, func(table, pk string) error {
-		return errors.Join(w.fits("lock_table.table_name", table), w.fits("lock_table.pk", pk),
-			w.fits("lock_table.row_key", string(storage.NewRowKey(b.ResourceID, table, pk))))
+		if w.fits("lock_table.row_key", string(storage.NewRowKey(b.ResourceID, table, pk))) == nil {
+			return nil
+		}
+		// keyComparison.fit may replace only the primary key, because the rest tells which tables have locks.
+		return w.fits("lock_table.row_key", string(storage.NewRowKey(b.ResourceID, table, hashSuffix(""))))
 	})
 }
 

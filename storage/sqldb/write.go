@@ -266,7 +266,8 @@ func (w *changeWriter) writeLocks(c *change) {
 			created += guardAge.Microseconds()
 		}
 		s.add("(").string(string(l.row)).add(",").string(l.xid).add(",").number(l.id).add(",").number(l.branch).
-			add(",").string(resource).add(",").string(table).add(",").string(pk).add(",").number(status).
+			add(",").string(resource).add(",").string(w.widths.truncate("lock_table.table_name", table)).
+			add(",").string(w.widths.truncate("lock_table.pk", pk)).add(",").number(status).
 			add(",").timestamp(created).add(",").timestamp(w.now).add(")")
 	}
 	w.whereInSeparately(w.d.DeleteByKey("lock_table", w.indexes.locksByBranch)+" WHERE branch_id IN ", c.unlockChunks)

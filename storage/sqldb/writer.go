@@ -250,7 +250,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if !g.uncached && !s.cache.javaPresent() {
 		g.skipUntouched()
 	}
-	if err := g.readSharers(ctx, tx, s.dialect); err != nil {
+	if err := g.readSharers(ctx, tx, s.dialect, s.rowKeys); err != nil {
 		return false, err
 	}
 	if len(g.sharedRows) > 0 {

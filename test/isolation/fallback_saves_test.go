@@ -86,13 +86,13 @@ func TestTheFallbackAcceptsASaveAfterItsOwnChange(t *testing.T) {
 	})
 }
 
-// Seata's lock_table takes keys of 36 characters.
+// The column row_key is too short even for the name of the table.
 func TestTheFallbackReadsKeysThatAreTooLongToLock(t *testing.T) {
 	t.Parallel()
 	store := testenv.MariaDB(t)
 	flags := testenv.StoreFlags(t, store)
 	testenv.Qiao(t, flags...).Stop() // creates the tables
-	testDatabase{"store", "mysql", store}.create(t, "ALTER TABLE lock_table MODIFY pk VARCHAR(36)")
+	testDatabase{"store", "mysql", store}.create(t, "ALTER TABLE lock_table MODIFY row_key VARCHAR(36) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL")
 	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, testenv.Qiao(t, flags...).Address())
 	long := "'" + strings.Repeat("k", 60) + "'"
 	run(t.Context(), t, b.plain, "CREATE TABLE setting (name VARCHAR(99) PRIMARY KEY, alias VARCHAR(99) UNIQUE, n INT)")
