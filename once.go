@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 	"unicode/utf8"
 
@@ -28,6 +29,9 @@ const (
 	MaxOnceResult = 64 << 10
 )
 
+// ErrKeyReused means that a key of a [Once] has committed for a request with another fingerprint. The function has not run.
+var ErrKeyReused = oncetable.ErrKeyReused
+
 // Once runs a kind of transaction, such as placing an order, at most once for each key. T is the transaction's result.
 // Create it with [SetupOnce]. It is safe for concurrent use, and all replicas that use one database share their keys.
 type Once[T any] struct {
@@ -47,8 +51,8 @@ type OnceConfig struct {
 }
 
 // SetupOnce returns a Once for the transactions with the given name, such as "place-order". It keeps their keys and
-// results in db, which must come from [App.OpenDB]. It creates the table qiao_once if that is missing, and deletes expired
-// keys until the App is closed.
+// results in db, which must be a database of app. It creates the table qiao_once if that is missing, and deletes expired
+// keys until the App is closed. It fails if JSON cannot hold a T, for example because of an unexported field.
 func SetupOnce[T any](ctx context.Context, app *App, db *sql.DB, name string) (*Once[T], error) {
 	return SetupOnceWith[T](ctx, app, db, OnceConfig{Options: Options{Name: name}})
 }
@@ -62,6 +66,9 @@ func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceCon
 		return nil, fmt.Errorf("set up Once %q: leave out BusinessKey, Propagation, RollbackFor and NoRollbackFor", opts.Name)
 	case cfg.Keep < 0:
 		return nil, fmt.Errorf("set up Once %q: Keep is %v; leave it out for 7 days", opts.Name, cfg.Keep)
+	}
+	if err := exactjson.CheckType(reflect.TypeFor[T]()); err != nil {
+		return nil, fmt.Errorf("set up Once %q: %w", cfg.Options.Name, err)
 	}
 	cfg.Keep = cmp.Or(cfg.Keep, 7*24*time.Hour)
 	table, err := oncetable.Open(ctx, host.Of(app), db)
@@ -79,38 +86,41 @@ func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceCon
 // undecided after the transaction's timeout, the error matches [ErrLockConflict].
 //
 // The key is UTF-8 of 1 to [MaxOnceKey] bytes, and compares exactly. It also becomes the transaction's business key. The
-// result is stored as JSON, and every caller gets the decoded value. A result that cannot be stored rolls back.
+// result is stored as JSON, and every caller gets the decoded value. A result that would not come back equal rolls back.
 //
 // If ctx carries a transaction, fn joins it, and an error of fn rolls that whole transaction back.
 func (o *Once[T]) Run(ctx context.Context, key string, fn func(ctx context.Context) (T, error)) (T, error) {
+	return o.RunWith(ctx, key, "", fn)
+}
+
+// RunWith is like [Once.Run], but fails with [ErrKeyReused] if the key has committed for a different request. fingerprint
+// is any text that describes the request, such as its body, and only its hash is stored. An empty fingerprint, in this
+// call or in the first, matches every request.
+func (o *Once[T]) RunWith(ctx context.Context, key, fingerprint string, fn func(ctx context.Context) (T, error)) (T, error) {
 	var result T
 	name := o.cfg.Options.Name
 	if key == "" || len(key) > MaxOnceKey || !utf8.ValidString(key) {
 		return result, fmt.Errorf("run %q once: the key %.40q has %d bytes; want UTF-8 of 1 to %d bytes", name, key, len(key), MaxOnceKey)
 	}
-	entry := o.table.Entry(name, key)
+	entry := o.table.Entry(name, key, fingerprint)
+	defer entry.Close()
 	giveUp := time.Now().Add(cmp.Or(o.cfg.Options.Timeout, o.app.timeout))
 	for round := 0; ; round++ {
-		stored, state, err := entry.Read(ctx)
+		stored, err := entry.Attempt(ctx, giveUp, func() ([]byte, error) { return o.runIfFree(ctx, key, entry, fn) })
 		if err != nil {
-			return result, fmt.Errorf("run %q once for the key %q: %w", name, key, err)
-		}
-		if state == oncetable.Free {
-			stored, err = o.runIfFree(ctx, key, entry, fn)
-			if err != nil {
-				return result, err
-			}
+			return result, err
 		}
 		if stored != nil {
-			if err := exactjson.Unmarshal(stored, &result); err != nil {
+			var decoded T
+			if err := exactjson.Decode(stored, &decoded); err != nil {
 				return result, fmt.Errorf("run %q once: the key %q has committed, but its stored result does not fit the type %T: %w", name, key, result, err)
 			}
-			return result, nil
+			return decoded, nil
 		}
-		if time.Now().After(giveUp) {
+		if !time.Now().Before(giveUp) {
 			return result, fmt.Errorf("run %q once: %w: another call with the key %q is still undecided; call again later", name, ErrLockConflict, key)
 		}
-		if err := sleep.For(ctx, backoff.Delay(round, 2*time.Millisecond, 200*time.Millisecond)); err != nil {
+		if err := sleep.For(ctx, backoff.Delay(round, 2*time.Millisecond, 100*time.Millisecond)); err != nil {
 			return result, fmt.Errorf("run %q once: wait for another call with the key %q: %w", name, key, err)
 		}
 	}
@@ -118,7 +128,7 @@ func (o *Once[T]) Run(ctx context.Context, key string, fn func(ctx context.Conte
 
 // runIfFree takes the key, calls fn and stores its result, all in one transaction. It returns the stored result, or nil
 // if another call has taken the key first.
-func (o *Once[T]) runIfFree(ctx context.Context, key string, entry oncetable.Entry, fn func(context.Context) (T, error)) (stored []byte, err error) {
+func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.Entry, fn func(context.Context) (T, error)) (stored []byte, err error) {
 	opts := o.cfg.Options
 	opts.BusinessKey = key
 	outer := xid.Active(ctx)
@@ -173,12 +183,9 @@ func requireBranches(ctx context.Context) error {
 
 // encodeResult returns the JSON of result. It fails if later callers could not get the result back.
 func encodeResult[T any](result T) ([]byte, error) {
-	text, err := exactjson.Marshal(result)
-	if err == nil {
-		err = exactjson.Unmarshal(text, new(T))
-	}
+	text, err := exactjson.Encode(result)
 	if err != nil {
-		return nil, fmt.Errorf("the result cannot be stored as JSON: %w", err)
+		return nil, fmt.Errorf("the result: %w", err)
 	}
 	if len(text) > MaxOnceResult {
 		return nil, fmt.Errorf("the result has %d bytes of JSON, and at most %d are stored; return an ID instead", len(text), MaxOnceResult)

@@ -160,7 +160,7 @@ func TestOnceFreesItsKeyEvenIfTheCallerIgnoresTheError(t *testing.T) {
 }
 
 func TestOnlyTheCallThatTakesTheKeyCommits(t *testing.T) {
-	s := ordersOnSQLite(t)
+	coordinator, cfg := servertest.Start(t), qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t)}
 	var commits atomic.Int32
 	var foundFree sync.WaitGroup
 	foundFree.Add(2)
@@ -171,10 +171,10 @@ func TestOnlyTheCallThatTakesTheKeyCommits(t *testing.T) {
 		},
 		AfterCommit: func(context.Context, tm.Info) { commits.Add(1) },
 	}
-	once, err := qiao.SetupOnceWith[int64](t.Context(), s.App, s.db, qiao.OnceConfig{Options: qiao.Options{Name: "order", Hooks: []tm.Hook{hook}}})
-	require.NoError(t, err)
 	var calls sync.WaitGroup
-	for range 2 {
+	for _, s := range []orderService{startOrders(t, coordinator, cfg), startOrders(t, coordinator, cfg)} {
+		once, err := qiao.SetupOnceWith[int64](t.Context(), s.App, s.db, qiao.OnceConfig{Options: qiao.Options{Name: "order", Hooks: []tm.Hook{hook}}})
+		require.NoError(t, err)
 		calls.Go(func() {
 			_, err := once.Run(t.Context(), "order-1", s.insert)
 			assert.NoError(t, err)

@@ -4,20 +4,55 @@
 // primary key admits only one claim, so only one transaction runs. Both rows are inserts, because a second XA branch could
 // not update the row of the first.
 //
-// Under AT, other callers can see the rows before their transaction is decided. So a reader first updates the claim in a
-// way that respects global locks. That waits for the decision, and finds no row after a rollback.
+// # Format
+//
+// Replicas of different releases and languages share the table, so they must all follow this description. The primary key
+// is (digest, part).
+//
+//	digest   The SHA-256 of the UTF-8 text "<bytes in name>:<name><key>", as 64 lower-case hex digits. For the name "order"
+//	         and the key "7", that text is "5:order7". The short digest is the first 32 digits.
+//	part     0 for the claim, and 1 for the result.
+//	xid      The transaction that has inserted the row, or "short" in a forwarding row.
+//	body     UTF-8 JSON. A result has at most 64 KiB, with times in RFC 3339. A claim is ["<name>","<key>"], or
+//	         ["<name>","<key>","<fingerprint>"] with the SHA-256 of the caller's fingerprint in lower-case hex. Readers
+//	         ignore further elements.
+//	calls    1 at first. A reader of the claim increments it.
+//	expires  Milliseconds since 1970, the same in a claim and its result. From then on, anybody may delete the row.
+//
+// # Rules
+//
+// Statements run outside of any global transaction and respect global locks, except for the inserts of claim and result.
+//
+//  1. Select the claim. If there is none, insert it, run the function, and insert the result. After a duplicate key or a lock
+//     conflict, roll back and start again.
+//  2. If the claim has expired, delete the rows of its digest whose expires has passed, and start again.
+//  3. Under AT, the rows are visible before their transaction is decided. So unless the claim's xid is the caller's own,
+//     increment calls where digest, part and xid match. If that meets a lock or changes no row, pause and start again.
+//  4. Select the result with the claim's xid. If there is none, pause and start again: under XA, it commits after the claim.
+//  5. If both the claim and the caller have a fingerprint, and they differ, refuse the call. Otherwise return the result.
+//
+// # Seata's coordinator
+//
+// Seata's lock_table holds primary keys of only 36 characters, so a client of Seata's coordinator stores its claim and
+// result under the short digest. Before it inserts the claim, it commits a forwarding row: part 0 of the full digest, with
+// the xid "short", and the body and expires of the claim. If a forwarding row exists, it increments calls, and raises expires
+// to that of the claim. If a real claim is in that place, it starts again.
+//
+// Whoever selects a forwarding row that has not expired continues with the short digest, and renews the row in the same
+// way before it inserts a claim. So the full digest decides in which place a key lives. A release that does not know
+// forwarding rows takes one for a claim without a result, and does not run the key.
 package oncetable
 
 import (
 	"context"
-	"crypto/sha256"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/host"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -26,14 +61,16 @@ import (
 	scripts "github.com/qiao-tx/qiao/script/client/once/db"
 )
 
-// These are the values of the column part.
-const (
-	claimPart = iota
-	resultPart
-)
-
 // Table is the table qiao_once of one database.
-type Table struct{ pool *ownsql.Pool }
+type Table struct {
+	pool *ownsql.Pool
+	// onSeata reports whether the coordinator is Seata's.
+	onSeata func() bool
+
+	mu sync.Mutex
+	// queues has a queue for each digest that has an open Entry.
+	queues map[string]*queue
+}
 
 // tableOf is the key under which a Host shares the Table of a database.
 type tableOf struct{ db *sql.DB }
@@ -53,125 +90,82 @@ func Open(ctx context.Context, h *host.Host, db *sql.DB) (*Table, error) {
 		if err := h.CreateTables(ctx, db, string(script), "run Qiao's script/client/once/db/"+file); err != nil {
 			return nil, err
 		}
-		t := &Table{&ownsql.Pool{DB: db, Dialect: dialect}}
+		t := &Table{
+			pool:    &ownsql.Pool{DB: db, Dialect: dialect},
+			onSeata: h.RM.(interface{ OnSeata() bool }).OnSeata,
+			queues:  map[string]*queue{},
+		}
 		return t, h.Clean(ctx, "the expired keys of qiao_once", time.Minute, t.deleteExpired)
 	})
 }
 
-// afterDecision returns a context for a statement outside of any transaction, whose writes wait for global locks.
-func afterDecision(ctx context.Context) context.Context {
-	return sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(xid.NewContext(ctx, "")), true /* respect */)
+// ifDecided returns a context for a statement outside of any transaction. A write fails at once if it meets a global
+// lock, because waiting inside the statement would occupy a connection.
+func ifDecided(ctx context.Context) context.Context {
+	ctx = sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(xid.NewContext(ctx, "")), true /* respect */)
+	return inflight.WithoutLockWait(ctx)
 }
 
-// Entry is the place of one key in the table.
-type Entry struct {
-	table  *Table
-	digest string
-	// label holds the name and the key, for people who read the table.
-	label []byte
+// isContention reports whether err only means that another caller has the row.
+func isContention(err error) bool {
+	return errors.Is(err, protocol.ErrLockConflict) || sqlerr.Deadlock(err) || sqlerr.LockTimeout(err)
 }
 
-// Entry returns the entry for a key of the named transaction. key must be valid UTF-8.
-func (t *Table) Entry(name, key string) Entry {
-	label, _ := json.Marshal([]string{name, key}) // Strings always encode.
-	return Entry{t, fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%d:%s%s", len(name), name, key))), label}
-}
-
-// State says whether a transaction has taken a key.
-type State uint8
-
-// The states of a key.
-const (
-	// Free means that no claim was found.
-	Free State = iota
-	// Taken means that a claim was found. Without a result, its outcome is still open, and the caller should read again.
-	Taken
-)
-
-// Read returns the result if the key's transaction has committed, or is the transaction of ctx. It may wait for a decision.
-func (e Entry) Read(ctx context.Context) (result []byte, _ State, err error) {
-	current := xid.Active(ctx)
-	ctx = afterDecision(ctx)
-	var owner string
-	var expires int64
-	err = e.table.pool.ScanRow(ctx, "SELECT xid, expires FROM qiao_once WHERE digest = ? AND part = ?", []any{e.digest, claimPart}, &owner, &expires)
-	if errors.Is(err, sql.ErrNoRows) {
-		return nil, Free, nil
-	}
-	if err != nil {
-		return nil, Taken, err
-	}
-	if expires <= time.Now().UnixMilli() {
-		return nil, Taken, ignoreContention(e.table.delete(ctx, []string{e.digest}))
-	}
-	if owner != current {
-		// The update waits for the owner's global lock. If the claim is still there then, the owner has committed.
-		const update = "UPDATE qiao_once SET calls = calls + 1 WHERE digest = ? AND part = ? AND xid = ?"
-		if found, err := e.table.pool.Update(ctx, update, e.digest, claimPart, owner); err != nil || found == 0 {
-			return nil, Taken, ignoreContention(err)
-		}
-	}
-	err = e.table.pool.ScanRow(ctx, "SELECT body FROM qiao_once WHERE digest = ? AND part = ? AND xid = ?", []any{e.digest, resultPart, owner}, &result)
-	if errors.Is(err, sql.ErrNoRows) { // Under XA, the branch with the result commits after the claim.
-		return nil, Taken, nil
-	}
-	return result, Taken, err
-}
-
-// ignoreContention returns nil if err only means that another caller has the row.
 func ignoreContention(err error) error {
-	if errors.Is(err, protocol.ErrLockConflict) || sqlerr.Deadlock(err) || sqlerr.LockTimeout(err) {
+	if isContention(err) {
 		return nil
 	}
-	return err
-}
-
-// Take inserts the claim in the transaction of ctx. It returns false if another caller was faster.
-func (e Entry) Take(ctx context.Context, expires time.Time) (bool, error) {
-	err := e.insert(ctx, claimPart, expires, e.label)
-	if err == nil {
-		return true, nil
-	}
-	if sqlerr.Duplicate(err) || ignoreContention(err) == nil {
-		return false, nil
-	}
-	return false, fmt.Errorf("take the key %s: %w", e.label, err)
-}
-
-// Store inserts the result in the transaction of ctx, which has taken the key.
-func (e Entry) Store(ctx context.Context, expires time.Time, result []byte) error {
-	if err := e.insert(ctx, resultPart, expires, result); err != nil {
-		return fmt.Errorf("store the result of the key %s: %w", e.label, err)
-	}
-	return nil
-}
-
-func (e Entry) insert(ctx context.Context, part int, expires time.Time, body []byte) error {
-	_, err := e.table.pool.ExecContext(sqlctx.Bookkeeping(ctx), "INSERT INTO qiao_once (digest, part, xid, body, calls, expires) VALUES (?, ?, ?, ?, ?, ?)",
-		e.digest, part, xid.Active(ctx), body, 1, expires.UnixMilli())
 	return err
 }
 
 // pageSize is the number of rows that deleteExpired finds at a time.
 const pageSize = 200
 
-// deleteExpired deletes all expired keys.
+// deleteExpired deletes all expired keys that are not locked. If it has skipped keys, it returns an error that names the
+// holder of one.
 func (t *Table) deleteExpired(ctx context.Context) error {
-	ctx = afterDecision(ctx)
+	const query = "SELECT expires, digest FROM qiao_once WHERE expires BETWEEN ? AND ? AND (expires > ? OR digest > ?) ORDER BY expires, digest LIMIT ?"
+	ctx = ifDecided(ctx)
+	now := time.Now().UnixMilli()
+	var (
+		lastExpires int64
+		lastDigest  string
+		locked      error
+	)
 	for {
 		var digests []string
-		err := t.pool.ForEachRow(ctx, "SELECT digest FROM qiao_once WHERE expires <= ? ORDER BY expires LIMIT ?", []any{time.Now().UnixMilli(), pageSize},
-			func(rows *sql.Rows) error {
-				digests = append(digests, "")
-				return rows.Scan(&digests[len(digests)-1])
-			})
-		if err != nil || len(digests) == 0 {
+		err := t.pool.ForEachRow(ctx, query, []any{lastExpires, now, lastExpires, lastDigest, pageSize}, func(rows *sql.Rows) error {
+			err := rows.Scan(&lastExpires, &lastDigest)
+			digests = append(digests, lastDigest)
+			return err
+		})
+		if err != nil {
 			return err
 		}
-		if err := t.delete(ctx, digests); err != nil {
-			return ignoreContention(err)
+		if len(digests) == 0 {
+			return locked
+		}
+		if err := t.deleteUnlocked(ctx, digests); isContention(err) {
+			locked = fmt.Errorf("some are locked, and the others were deleted: %w", err)
+		} else if err != nil {
+			return err
 		}
 	}
+}
+
+// deleteUnlocked is like delete, but splits the list to get past locked keys. It returns the conflict if there was one.
+func (t *Table) deleteUnlocked(ctx context.Context, digests []string) error {
+	conflict := t.delete(ctx, digests)
+	if !isContention(conflict) || len(digests) == 1 {
+		return conflict
+	}
+	middle := len(digests) / 2
+	for _, half := range [][]string{digests[:middle], digests[middle:]} {
+		if err := ignoreContention(t.deleteUnlocked(ctx, half)); err != nil {
+			return err
+		}
+	}
+	return conflict
 }
 
 // delete deletes both rows of the given keys, unless a key has been taken again since it expired.

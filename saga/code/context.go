@@ -199,7 +199,8 @@ func runStep[T any](c *Context, name string, retry *retryState, do func(ctx cont
 			if err := exactjson.CheckType(cmd.result); err != nil {
 				return Permanent(NotDone(err))
 			}
-			if v, err = do(ctx); err != nil {
+			v, err = do(ctx)
+			if err != nil {
 				return err
 			}
 			text, err = JSON(v)

@@ -53,6 +53,11 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T) *fleet {
+	return &fleet{t: t, dsn: seataDatabase(t), etcd: testenv.Etcd(t)}
+}
+
+// seataDatabase returns the DSN of a new database with Seata's tables.
+func seataDatabase(t *testing.T) string {
 	cfg, err := mysql.ParseDSN(testenv.MariaDB(t))
 	require.NoError(t, err)
 	cfg.MultiStatements = true
@@ -61,7 +66,7 @@ func newFleet(t *testing.T) *fleet {
 	defer db.Close()
 	_, err = db.ExecContext(t.Context(), fleetTables)
 	require.NoError(t, err)
-	return &fleet{t: t, etcd: testenv.Etcd(t), dsn: cfg.FormatDSN()}
+	return cfg.FormatDSN()
 }
 
 // start starts a coordinator at a loopback address of its own.
