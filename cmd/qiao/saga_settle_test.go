@@ -1,17 +1,17 @@
 package main
 
 import (
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/saga"
 )
 
 func TestSagaSettle(t *testing.T) {
-	s := openSagaShop(t, "sqlite", testenv.SQLite(t))
+	s := openSagaShop(t, "sqlite", filepath.Join(t.TempDir(), "saga.db"))
 	require.NoError(t, s.engine.SignalByKey(t.Context(), "order-1", "paid", 25, saga.SignalOptions{}))
 	rejected := s.awaitEnd(s.start("order-1", "rejects"))
 	inDoubt := s.awaitEnd(s.start("order-2", "in doubt"))
