@@ -160,11 +160,16 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		hinted.ApplicationData = ext.WithHoldsLocks(r.ApplicationData)
 		req.forQiao = hinted
 	}
+	if r.CancelOnly != nil {
+		messages[1] = *message
+		messages[1].ApplicationData = ext.CancelOnly{Data: r.ApplicationData}.String()
+		req.forQiao = &messages[1]
+	}
 
 	requested := time.Now()
 	answer, err := b.call(ctx, "register branch", req)
 	if err != nil {
-		if answer.inDoubt && kindOf(message) == kindRegister {
+		if (answer.inDoubt && kindOf(message) == kindRegister) || cancelIsLost(r.ApplicationData, err) {
 			b.preventCommit(ctx, r.XID, err)
 		}
 		return 0, err
@@ -187,11 +192,20 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		*r.NoReads = !ext.ParseRegistered(answer.Head).HasReads
 	}
 	b.c.phaseTwo.journalBranch(r, result.BranchID)
+	if r.CancelOnly != nil {
+		*r.CancelOnly = !answer.fromSeata
+	}
 	b.c.traces.Registered(ctx, result.BranchID)
 	return result.BranchID, nil
 }
 
-// preventCommit stops a transaction from committing, because it is unknown whether one of its branches was registered.
+// cancelIsLost reports whether a request that has failed with err was to store the failure of a try, so that a commit
+// would confirm that try.
+func cancelIsLost(applicationData string, err error) bool {
+	return ext.IsCancelOnly(applicationData) && !errors.Is(err, rm.ErrNotActive)
+}
+
+// preventCommit stops a transaction from committing, because the coordinator may lack a branch or its failure.
 // If this process began the transaction, preventCommit marks it rollback-only. Otherwise it asks the coordinator to
 // roll it back. If that fails too, the commit is prevented only if the application passes the registration's error on
 // to the initiator.
@@ -231,6 +245,9 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 		xid: r.XID,
 	})
 	if err != nil {
+		if cancelIsLost(r.ApplicationData, err) {
+			b.preventCommit(ctx, r.XID, err)
+		}
 		return err
 	}
 	_, err = responseAs[*protocol.BranchReportResult](answer.Message, "report branch", rm.ErrRefused)

@@ -279,7 +279,11 @@ func (p phaseTwoDirection) failureStatus(status protocol.BranchStatus, isSaga bo
 // callResource finds the resource and calls its Commit or Rollback. A panic in the resource is returned as a retryable failure,
 // so that it does not crash a process that also serves other transactions.
 func (m *Manager) callResource(ctx context.Context, p phaseTwoDirection, o protocol.BranchOrder) (status protocol.BranchStatus, err error) {
-	r, err := m.find(o.Type, o.ResourceID)
+	resourceType := o.Type
+	if c, _ := ext.ParseCancelOnly(o.ApplicationData); c.Call != 0 { // a TCC branch that compensates a failed call
+		resourceType = protocol.TypeSagaAnnotation
+	}
+	r, err := m.find(resourceType, o.ResourceID)
 	if err != nil {
 		return p.retryable, err
 	}

@@ -148,6 +148,10 @@ type Registration struct {
 	// NoReads, if not nil, is set to true if the coordinator has no record that the transaction has read from the
 	// branch's tables. AT can then skip the request that compares the branch's writes with the transaction's reads.
 	NoReads *bool
+	// CancelOnly, if not nil, asks to store the data of an action's branch as ext.CancelOnly, until a report replaces it. It is
+	// set to true if the coordinator has done so. Seata's coordinator is not asked, because a failover in its Raft mode
+	// loses the data of a report.
+	CancelOnly *bool
 }
 
 // Report is the result of a branch's phase one.

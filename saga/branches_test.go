@@ -82,7 +82,7 @@ func TestCompensableCallsInAStep(t *testing.T) {
 	var booked []int
 	book, err := compensation.Register(t.Context(), c.RM(), compensation.Action[int, int]{Name: "book",
 		Call: func(ctx context.Context, n int) (int, error) {
-			_, err := action.Register(ctx, c.RM(), protocol.TypeTCC, action.Environment{Action: "try"}, 0)
+			_, err := new(action.Running).Register(ctx, c.RM(), protocol.TypeTCC, action.Environment{Action: "try"}, 0)
 			assert.ErrorContains(t, err, "tm.RequiresNew", "nothing would confirm a try")
 			booked = append(booked, n)
 			return n, action.Share(ctx, n)

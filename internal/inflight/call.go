@@ -37,11 +37,13 @@ type Call struct {
 	queueLimit string
 	// record is the call's entry in the scope's ledger. It is guarded by scope.mu.
 	record ledger.Call
+	// watch is nil unless the call's context has a CallWatch.
+	watch *CallWatch
 }
 
 // NewCall starts tracking an outgoing call in the transaction of ctx, and assigns its path.
 func NewCall(ctx context.Context) *Call {
-	c := &Call{Call: ext.Call{XID: xid.Active(ctx)}}
+	c := &Call{Call: ext.Call{XID: xid.Active(ctx)}, watch: callWatchOf(ctx)}
 	branchType := xid.ActiveType(ctx)
 	if branchType != xid.TypeAT {
 		c.BranchType = branchType
@@ -131,6 +133,7 @@ func (c *Call) settle(reply ledger.Reply) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ledger.Settle(&c.record, reply)
+	c.watch.note(reply.Receipt)
 }
 
 // NoteNoReceipt warns that the call has succeeded without the receipt that a

@@ -45,6 +45,7 @@ type registry struct{ rm.Coordinator }
 
 func (registry) RegisterResource(context.Context, rm.Resource) error                   { return nil }
 func (registry) RegisterBranch(context.Context, rm.Registration) (id int64, err error) { return 1, nil }
+func (registry) ReportBranch(context.Context, rm.Report) error                         { return nil }
 
 // callers returns, by name, a function for each of Qiao's HTTP clients that calls server. The clients are closed when
 // the test ends.

@@ -146,7 +146,7 @@ func TestFieldsOfAJavaTry(t *testing.T) {
 func TestShare(t *testing.T) {
 	r := &reporter{}
 	env := action.Environment{Action: "book", Fenced: true, Started: time.UnixMilli(1_700_000_000_000)}
-	ctx, err := action.Register(xid.NewContext(t.Context(), "tc:8091:1"), r, protocol.TypeTCC, env, order{Item: "hat"})
+	ctx, err := new(action.Running).Register(xid.NewContext(t.Context(), "tc:8091:1"), r, protocol.TypeTCC, env, order{Item: "hat"})
 	require.NoError(t, err)
 	require.NoError(t, action.Share(ctx, order{Item: "hat", Count: 42}))
 	require.Len(t, r.reports, 1)
@@ -175,9 +175,9 @@ func TestShare(t *testing.T) {
 func TestAStepOfASagaHasNoBranch(t *testing.T) {
 	step := xid.WithBranchType(xid.NewContext(t.Context(), "tc:8091:1"), xid.TypeSaga)
 	for _, kind := range []protocol.BranchType{protocol.TypeTCC, protocol.TypeSagaAnnotation} {
-		_, err := action.Register(step, &reporter{}, kind, action.Environment{Action: "book"}, order{})
+		_, err := new(action.Running).Register(step, &reporter{}, kind, action.Environment{Action: "book"}, order{})
 		require.ErrorContains(t, err, "tm.RequiresNew")
-		_, err = action.Register(xid.NewContext(step, "tc:8091:2"), &reporter{}, kind, action.Environment{Action: "book"}, order{})
+		_, err = new(action.Running).Register(xid.NewContext(step, "tc:8091:2"), &reporter{}, kind, action.Environment{Action: "book"}, order{})
 		require.NoError(t, err)
 	}
 }

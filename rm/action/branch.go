@@ -72,14 +72,14 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
 	b.ID = 1 + rand.Int64N(math.MaxInt64) // Package fence detects repeated calls by branch ID, so each call needs a distinct ID.
-	return context.WithValue(WithBranch(ctx, b), shareStateKey{}, &shareState{branch: b}), nil
+	return context.WithValue(WithBranch(ctx, b), phaseOneKey{}, &phaseOne{branch: b}), nil
 }
 
 // Register registers a branch of the global transaction that ctx carries, and stores
 // env and arg with the branch for phase two. It returns the context in which to run
-// phase one. Inside a saga step, it registers nothing, and allows only compensable
-// calls under WithCompensation.
-func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
+// phase one, with [Running.Run]. Inside a saga step, it registers nothing, and allows
+// only compensable calls under WithCompensation.
+func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
 	b := rm.Branch{XID: xid.Active(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
@@ -92,19 +92,21 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	if xid.ActiveType(ctx) == xid.TypeSaga {
 		return registerInSagaStep(ctx, b)
 	}
-	// The scope counts the branches of the current handler or transaction function,
-	// so that the commit can check for unexpected branches. A nil scope is valid.
-	scope := inflight.ScopeOf(ctx)
-	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
-		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: scope.NewRequestKey(),
-	})
+	p := &phaseOne{coordinator: c, env: env, scope: inflight.ScopeOf(ctx), failures: &r.failures, branch: b, data: data}
+	if failed := r.failures.take(p, arg); failed != nil {
+		p = failed
+		err = p.repeat(ctx)
+	} else {
+		err = p.register(ctx)
+	}
 	if err != nil {
 		return ctx, err
 	}
-	scope.Registered()
+	if outer := phaseOneOf(ctx); outer != nil && outer.branch.XID == b.XID {
+		outer.addNested(p)
+	}
 	inflight.NoteOpaqueBranch(b.XID)
-	state := &shareState{coordinator: c, env: env, branch: b}
-	return context.WithValue(PhaseOne(ctx, b), shareStateKey{}, state), nil
+	return context.WithValue(PhaseOne(p.calls.Bind(ctx), p.branch), phaseOneKey{}, p), nil
 }
 
 // PhaseOne returns the context in which to run phase one of the registered branch b. AT and XA data sources do not
@@ -114,16 +116,6 @@ func PhaseOne(ctx context.Context, b rm.Branch) context.Context {
 	return WithBranch(xid.WithBranchType(ctx, b.Type.String()), b)
 }
 
-type shareStateKey struct{}
-
-// shareState is the context value that lets Share update a branch's argument during phase one. Its coordinator is nil
-// inside a saga step.
-type shareState struct {
-	coordinator rm.Coordinator
-	env         Environment
-	branch      rm.Branch
-}
-
 // Share replaces the argument that phase two will get for the branch that ctx carries. Use it to pass on a result of
 // phase one, such as a booking number. Call it in phase one, before you make final the change that phase two needs to
 // know about.
@@ -131,31 +123,27 @@ type shareState struct {
 // Share returns the errors of rm.Coordinator.ReportBranch. If it fails, phase one must fail too. The equivalent in Java
 // is BusinessActionContextUtil.addContext.
 func Share[T any](ctx context.Context, arg T) error {
-	s, ok := ctx.Value(shareStateKey{}).(*shareState)
-	current, inBranch := BranchFrom(ctx)
-	if !ok || !inBranch || current.ID != s.branch.ID {
+	p := phaseOneOf(ctx)
+	if p == nil {
 		return errors.New("share an argument with phase two: call it in phase one, with the context given there")
 	}
-	if s.coordinator == nil { // in a step of a saga there is no phase two
+	if p.coordinator == nil { // in a step of a saga there is no phase two
 		return nil
 	}
-	if err := s.reportArgument(ctx, arg); err != nil {
-		return fmt.Errorf("share an argument with phase two of branch %d: %w", s.branch.ID, err)
+	if err := p.shareArgument(ctx, arg); err != nil {
+		return fmt.Errorf("share an argument with phase two of branch %d: %w", p.branch.ID, err)
 	}
 	return nil
 }
 
-// reportArgument checks and encodes arg, and sends it to the coordinator as the branch's new application data.
-func (s *shareState) reportArgument(ctx context.Context, arg any) error {
-	if err := sharecheck.Check(ctx, s.branch.ID, arg); err != nil {
+// shareArgument checks and encodes arg, and sends it to the coordinator as the branch's new application data.
+func (p *phaseOne) shareArgument(ctx context.Context, arg any) error {
+	if err := sharecheck.Check(ctx, p.branch.ID, arg); err != nil {
 		return err
 	}
-	data, err := Encode(s.env, arg)
+	data, err := Encode(p.env, arg)
 	if err != nil {
 		return err
 	}
-	b := s.branch
-	b.ApplicationData = data
-	// A report is the request that can replace a branch's data. The status stays as it is.
-	return s.coordinator.ReportBranch(ctx, rm.Report{Branch: b, Status: protocol.BranchRegistered})
+	return p.share(ctx, data)
 }

@@ -17,9 +17,9 @@ func TestAnArgumentThatWouldChangeIsRefusedBeforeTheTry(t *testing.T) {
 	type itemID struct{ n int }
 	type line struct{ Item *itemID }
 	ctx := xid.NewContext(t.Context(), "tc:8091:1")
-	_, err := action.Register(ctx, &reporter{}, protocol.TypeTCC, action.Environment{}, line{&itemID{7}})
+	_, err := new(action.Running).Register(ctx, &reporter{}, protocol.TypeTCC, action.Environment{}, line{&itemID{7}})
 	assert.ErrorContains(t, err, "the field Item.n: it is not exported")
-	_, err = action.Register(ctx, &reporter{}, protocol.TypeTCC, action.Environment{}, map[string]any{"item": 7})
+	_, err = new(action.Running).Register(ctx, &reporter{}, protocol.TypeTCC, action.Environment{}, map[string]any{"item": 7})
 	assert.ErrorContains(t, err, `the field ["item"]: the int in an any would come back as int64`)
 }
 

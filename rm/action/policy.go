@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -49,6 +50,8 @@ func (p Policy) Validate() error {
 // Obey handles a phase-two request for branch b. It decodes the branch's argument and calls fn under policy p. A
 // decoding error is retryable, because the next version of the program may be able to read the data.
 func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Context, T) error) error {
+	cancelOnly, _ := ext.ParseCancelOnly(b.ApplicationData)
+	b.ApplicationData = cancelOnly.Data
 	c, err := Parse(b.ApplicationData)
 	if err != nil {
 		return err

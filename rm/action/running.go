@@ -24,6 +24,8 @@ type Running struct {
 	// cancels holds the cancel functions of each branch's running calls. They are stored as pointers because Go cannot
 	// compare functions.
 	cancels map[branchID][]*context.CancelCauseFunc
+
+	failures failureList
 }
 
 type branchID struct {
@@ -34,7 +36,10 @@ type branchID struct {
 // Run calls phaseOne for the branch that ctx carries, with a context that End can cancel. Run does not cancel that
 // context when phaseOne returns, because the result of phaseOne may still need it. The context is released when ctx
 // ends.
-func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error) error {
+//
+// If phaseOne fails or panics, Run arranges that the branch is cancelled even if the transaction commits. If it cannot
+// arrange that, it prevents the commit.
+func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error) (err error) {
 	b, _ := BranchFrom(ctx)
 	key := branchID{b.XID, b.ID}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -53,7 +58,9 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 		}
 	}()
 
-	err := phaseOne(ctx)
+	err = errPanicked // stays if phaseOne does not return
+	defer func() { err = phaseOneOf(ctx).finish(ctx, err) }()
+	err = phaseOne(ctx)
 	if err == nil {
 		return nil
 	}

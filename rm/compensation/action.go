@@ -35,8 +35,7 @@ type Action[T, R any] struct {
 	// calls to other services join the transaction. The context is canceled if the branch is rolled back while Call is
 	// still running.
 	//
-	// If Call returns an error, the branch stays registered. Compensate is still called when the transaction rolls
-	// back, because Call may have done part of its work.
+	// If Call fails, Compensate is called even if the transaction commits, because Call may have done part of its work.
 	Call func(ctx context.Context, arg T) (R, error)
 	// Compensate undoes the call when the transaction rolls back. It is retried until it returns nil or an error made
 	// by Unretryable. It may be called even though Call has not run. To pass a result from Call to Compensate, use
@@ -92,7 +91,7 @@ func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (
 }
 
 // Call registers a branch of the global transaction that ctx carries, and runs the action's Call in that branch. If it
-// fails, the transaction must be rolled back: return the error from the function given to tm.Run. The error wraps
+// fails, the call is compensated when the transaction ends, and the rest of the transaction may commit. The error wraps
 // ErrNoTransaction, an error of rm.Coordinator.RegisterBranch, or the error of the action's Call.
 func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
 	err = action.Track(ctx, h.action.Name, func() error {
@@ -106,7 +105,7 @@ func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
 }
 
 func (h *Handle[T, R]) call(ctx context.Context, arg T) (result R, err error) {
-	ctx, err = action.Register(ctx, h.coordinator, protocol.TypeSagaAnnotation, action.Environment{
+	ctx, err = h.running.Register(ctx, h.coordinator, protocol.TypeSagaAnnotation, action.Environment{
 		Action: h.action.Name, Fenced: h.action.Fenced, Try: "call", Cancel: "compensate", Started: time.Now(),
 	}, arg)
 	if err != nil {
@@ -136,14 +135,25 @@ type resource[T, R any] struct {
 func (r *resource[T, R]) ID() string                      { return r.action.Name }
 func (r *resource[T, R]) BranchType() protocol.BranchType { return protocol.TypeSagaAnnotation }
 
-// Commit does nothing, because the call is already final. Coordinators do not normally send a commit request for this
-// branch type.
-func (r *resource[T, R]) Commit(context.Context, rm.Branch) (protocol.BranchStatus, error) {
-	return protocol.BranchPhaseTwoCommitted, nil
+// Commit compensates a failed call. A successful call is already final, and normally gets no commit request.
+func (r *resource[T, R]) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	call, failed := action.CancelOnly(b)
+	if !failed {
+		return protocol.BranchPhaseTwoCommitted, nil
+	}
+	err := r.compensate(ctx, call)
+	return action.CommitStatus(err), err
 }
 
 func (r *resource[T, R]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	r.running.End(b) // cancels the context of the branch's Call, if that is still running
-	err := action.Obey(ctx, r.action.policy(), b, r.action.Compensate)
+	if call, _ := action.CancelOnly(b); call.ID != b.ID { // The call's own branch gets a rollback request too.
+		return protocol.BranchPhaseTwoRollbacked, nil
+	}
+	err := r.compensate(ctx, b)
 	return action.RollbackStatus(err), err
+}
+
+func (r *resource[T, R]) compensate(ctx context.Context, b rm.Branch) error {
+	r.running.End(b) // cancels the context of the branch's Call, if that is still running
+	return action.Obey(ctx, r.action.policy(), b, r.action.Compensate)
 }

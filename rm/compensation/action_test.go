@@ -34,6 +34,8 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return int64(len(r.branches)), r.err
 }
 
+func (r *registry) ReportBranch(context.Context, rm.Report) error { return r.err }
+
 type flight struct {
 	Number string `json:"number"`
 	Seats  int    `json:"seats"`

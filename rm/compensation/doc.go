@@ -6,7 +6,7 @@
 // a global transaction. The example of Register runs a commit and a rollback.
 //
 // Unlike a TCC try, the call is final when it returns. Others see its effects, and nothing more happens when the
-// transaction commits. Only a rollback calls the compensation.
+// transaction commits. A rollback calls the compensation. So does a commit, if the call has failed.
 //
 // The compensation may be called more than once. It may also be called for a call that never ran, or is still running.
 // For calls on a SQL database, GuardCall of package rm/tcc/fence handles these cases. Other calls must handle them

@@ -39,8 +39,7 @@ type Action[T any] struct {
 	// The context is canceled when Try fails. After a successful Try, it stays open until phase two begins or the
 	// caller's context ends.
 	//
-	// If Try returns an error, the branch stays registered. Cancel is still called when the transaction rolls back,
-	// because Try may have done part of its work.
+	// If Try fails, Cancel is called even if the transaction commits, because Try may have done part of its work.
 	Try func(ctx context.Context, arg T) error
 	// Confirm makes the reservation final when the transaction commits. It is retried until it returns nil or an error
 	// made by Unretryable. Its context carries the branch but no global transaction.
@@ -102,11 +101,11 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 }
 
 // Try registers a branch of the global transaction that ctx carries, and runs the action's Try in that branch. If it
-// fails, the transaction must be rolled back: return the error from the function given to tm.Run. The error wraps
+// fails, the branch is cancelled when the transaction ends, and the rest of the transaction may commit. The error wraps
 // ErrNoTransaction, an error of rm.Coordinator.RegisterBranch, or the error of the action's Try.
 func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 	return h.try(ctx, arg, func() (context.Context, error) {
-		return action.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
+		return h.running.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
 			Action: h.action.Name, Fenced: h.action.Fenced, Try: "try", Confirm: "confirm", Cancel: "cancel", Started: time.Now(),
 		}, arg)
 	})
@@ -116,7 +115,8 @@ func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 // in another process, has already registered the branch under the action's name. Java consumers of a TCC service do
 // that up to Seata 2.0. From 2.1 on, the provider registers the branch, as Try does.
 //
-// The error wraps ErrNoTransaction or the error of the action's Try.
+// The caller may repeat the try, so the caller decides whether the branch has failed. The error wraps ErrNoTransaction
+// or the error of the action's Try.
 func (h *Handle[T]) TryIn(ctx context.Context, branchID int64, arg T) error {
 	branch := rm.Branch{XID: xid.Active(ctx), ID: branchID, Type: protocol.TypeTCC, ResourceID: h.action.Name}
 	if branch.XID == "" {
@@ -168,18 +168,34 @@ func (r *resource[T]) ID() string                      { return r.action.Name }
 func (r *resource[T]) BranchType() protocol.BranchType { return protocol.TypeTCC }
 
 func (r *resource[T]) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	// The confirm must not overtake a try that is still running in this process.
-	if err := r.tries.await(ctx, b); err != nil {
-		return action.CommitStatus(err), err
-	}
-	r.tries.release(branchKey{b.XID, b.ID}) // cancels the context of the finished try
-	err := action.Obey(ctx, r.action.policy(), b, r.action.Confirm)
+	err := r.commit(ctx, b)
 	return action.CommitStatus(err), err
 }
 
+// commit confirms the branch, or cancels it if its try has not succeeded.
+func (r *resource[T]) commit(ctx context.Context, b rm.Branch) error {
+	if _, failed := action.CancelOnly(b); failed {
+		return r.cancel(ctx, b)
+	}
+	// The confirm must not overtake a try that is still running in this process.
+	failed, err := r.tries.await(ctx, b)
+	if err != nil {
+		return err
+	}
+	if failed { // The coordinator has sent the request before it learned of the failure, and may repeat it.
+		return action.Obey(ctx, r.action.policy(), b, r.action.Cancel)
+	}
+	r.tries.release(branchKey{b.XID, b.ID}) // cancels the context of the finished try
+	return action.Obey(ctx, r.action.policy(), b, r.action.Confirm)
+}
+
 func (r *resource[T]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	err := r.cancel(ctx, b)
+	return action.RollbackStatus(err), err
+}
+
+func (r *resource[T]) cancel(ctx context.Context, b rm.Branch) error {
 	r.running.End(b) // cancels the context of the try, if that is still running
 	r.tries.release(branchKey{b.XID, b.ID})
-	err := action.Obey(ctx, r.action.policy(), b, r.action.Cancel)
-	return action.RollbackStatus(err), err
+	return action.Obey(ctx, r.action.policy(), b, r.action.Cancel)
 }

@@ -35,6 +35,11 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return int64(len(r.branches)), r.err
 }
 
+func (r *registry) ReportBranch(_ context.Context, report rm.Report) error {
+	r.branches[report.ID-1].ApplicationData = report.ApplicationData
+	return r.err
+}
+
 // branch returns the branch that the coordinator's phase-two request would carry for the i-th registration.
 func (r *registry) branch(i int) rm.Branch {
 	reg := r.branches[i]

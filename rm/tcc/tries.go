@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -40,15 +40,12 @@ type branchKey struct {
 // attempt is one call of a try. Other goroutines may read branch, isOnlyTry and err after done is closed.
 type attempt struct {
 	branch branchKey
-	// isOnlyTry is true if this is certainly the branch's only try. It is false for TryIn, because the remote caller
-	// may have repeated a failed try successfully.
+	// isOnlyTry is true if only this process tries the branch. It is false for TryIn, because the remote caller may
+	// have repeated a failed try successfully.
 	isOnlyTry bool
 	err       error
 	done      chan struct{}
-	// confirmArrived means that a confirm request for the transaction arrived while the try was running. tryTracker.mu
-	// guards confirmArrived and expiry.
-	confirmArrived bool
-	// expiry removes a failed try from tryTracker.failed after maxRetention.
+	// expiry removes a failed try from tryTracker.failed after maxRetention. tryTracker.mu guards it.
 	expiry *time.Timer
 }
 
@@ -107,6 +104,10 @@ func (t *tryTracker) finish(a *attempt) {
 	if len(t.running[globalXID]) == 0 {
 		delete(t.running, globalXID)
 	}
+	if earlier := t.failed[a.branch]; earlier != nil { // The try was repeated in its branch.
+		earlier.expiry.Stop()
+		delete(t.failed, a.branch)
+	}
 	if a.isOnlyTry && a.err != nil {
 		t.failed[a.branch] = a
 		a.expiry = time.AfterFunc(maxRetention, func() { t.release(a.branch) })
@@ -146,38 +147,22 @@ func (t *tryTracker) release(b branchKey) {
 	}
 }
 
-// await waits for the running tries of b's transaction. It returns an error if b must not be confirmed: either ctx
-// ended during the wait, or b's try was running when the confirm arrived and then failed. If the try had already failed
-// before, await only logs an error.
-func (t *tryTracker) await(ctx context.Context, b rm.Branch) error {
+// await waits for the running tries of b's transaction, and reports whether b's try has failed in this process. It
+// returns an error if ctx ends during the wait.
+func (t *tryTracker) await(ctx context.Context, b rm.Branch) (failed bool, err error) {
 	t.mu.Lock()
-	var attempts []*attempt
-	for a := range t.running[b.XID] {
-		a.confirmArrived = true
-		attempts = append(attempts, a)
-	}
+	attempts := slices.Collect(maps.Keys(t.running[b.XID]))
 	t.mu.Unlock()
 
 	for _, a := range attempts {
 		select {
 		case <-a.done:
 		case <-ctx.Done():
-			return fmt.Errorf("a try of the transaction is still running: %w", context.Cause(ctx))
+			return false, fmt.Errorf("a try of the transaction is still running: %w", context.Cause(ctx))
 		}
 	}
 
 	t.mu.Lock()
-	failedTry := t.failed[branchKey{b.XID, b.ID}]
-	t.mu.Unlock()
-	if failedTry == nil {
-		return nil
-	}
-	if failedTry.confirmArrived {
-		return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
-			"(a service must wait for its tries before it answers): %w", failedTry.err))
-	}
-	// The application may have seen the error, and may have chosen to commit anyway.
-	slog.ErrorContext(ctx, "a TCC branch is confirmed although its try failed; return the error of Try, and use the fence",
-		"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", redact.Error(failedTry.err))
-	return nil
+	defer t.mu.Unlock()
+	return t.failed[branchKey{b.XID, b.ID}] != nil, nil
 }

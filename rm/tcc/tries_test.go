@@ -32,27 +32,27 @@ func (r *slowRegistry) RegisterBranch(ctx context.Context, reg rm.Registration) 
 // Another process began the transaction, and commits it before the try has learned its branch ID. The confirm must wait
 // for the try.
 func TestAConfirmWaitsForItsTry(t *testing.T) {
-	for result, want := range map[error]protocol.BranchStatus{
-		nil: protocol.BranchPhaseTwoCommitted, errSoldOut: protocol.BranchPhaseTwoCommitFailedUnretryable,
-	} {
+	for result, want := range map[error]string{nil: "confirm", errSoldOut: "cancel"} {
 		synctest.Test(t, func(t *testing.T) {
 			reg := &slowRegistry{}
 			start := time.Now()
-			confirmed := false
+			var called []string
 			h, err := tcc.Register(t.Context(), reg, tcc.Action[int]{
-				Name: "reserve", Cancel: noStep,
+				Name:    "reserve",
 				Try:     func(context.Context, int) error { <-time.After(time.Second); return result },
-				Confirm: func(context.Context, int) error { confirmed = true; return nil },
+				Confirm: func(context.Context, int) error { called = append(called, "confirm"); return nil },
+				Cancel:  func(context.Context, int) error { called = append(called, "cancel"); return nil },
 			})
 			require.NoError(t, err)
 			go func() { assert.ErrorIs(t, h.Try(xid.NewContext(t.Context(), theXID), 1), result) }()
 			synctest.Wait()
-			status, err := reg.resource.Commit(t.Context(), reg.branch(0))
-			assert.ErrorIs(t, err, result)
-			assert.Equal(t, want, status)
-			status, _ = reg.resource.Commit(t.Context(), reg.branch(0))
-			assert.Equal(t, want, status, "also when the request is repeated")
-			assert.Equal(t, result == nil, confirmed)
+			request := reg.branch(0)
+			for range 2 {
+				status, err := reg.resource.Commit(t.Context(), request)
+				require.NoError(t, err)
+				assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
+			}
+			assert.Equal(t, []string{want, want}, called, "also when the request is repeated")
 			assert.Equal(t, 2*time.Second, time.Since(start))
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -18,8 +19,9 @@ func Argument(b *storage.Branch) string {
 		return ""
 	}
 	var data struct{ ActionContext map[string]json.RawMessage }
-	if json.Unmarshal([]byte(b.ApplicationData), &data) != nil || data.ActionContext == nil {
-		return b.ApplicationData
+	cancelOnly, _ := ext.ParseCancelOnly(b.ApplicationData)
+	if json.Unmarshal([]byte(cancelOnly.Data), &data) != nil || data.ActionContext == nil {
+		return cancelOnly.Data
 	}
 	// An argument that is not a JSON object is stored under this one key. An
 	// object's members are instead mixed with the metadata.

@@ -1,6 +1,7 @@
 package advice
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -103,14 +105,15 @@ func (a *adviser) adviseTCCRepair(b *storage.Branch) {
 		stopAll  = "If the cause cannot be removed, stop all processes that serve the branch, and look again."
 	)
 	call := "cancel"
-	if txn.Commits(a.state) {
+	cancelOnly, _ := ext.ParseCancelOnly(b.ApplicationData)
+	if txn.Confirms(a.state, b) {
 		call = "confirm"
-	} else if b.Type == protocol.TypeSagaAnnotation {
+	} else if b.Type == protocol.TypeSagaAnnotation || cancelOnly.Call != 0 {
 		call = "compensate"
 	}
 	work := &operator.Work{
 		Call:           protocol.HideCredentials(b.ResourceID) + " (" + call + ")",
-		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.state.XID, b.ID),
+		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.state.XID, cmp.Or(cancelOnly.Call, b.ID)),
 		Input:          Argument(b), Statement: txn.FenceStatement(a.state, b),
 	}
 

@@ -191,6 +191,8 @@ func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, 
 	for i := range after.Branches {
 		switch branch := &after.Branches[i]; {
 		case b.Finish == nil && !slices.Contains(b.Remove, branch.ID): // The branch is not finished yet.
+		case txn.NeedsPhaseTwo(branch) && txn.IsFailedTry(branch):
+			t.add(base, operator.EventRolledBack, branch)
 		case txn.NeedsPhaseTwo(branch):
 			t.add(base, success, branch)
 		case branch.Status == protocol.BranchPhaseOneRDONLY:

@@ -366,8 +366,8 @@ func (t *checker) checkPhaseTwoRequest(order protocol.Message) {
 }
 
 // checkPhaseTwoOrder checks that phase-two requests are sent in the right order. A commit handles the synchronous branches in the
-// order of registration, and then the asynchronous AT branches. A rollback handles all branches in reverse order. With
-// plan.Parallel, the order applies within each resource.
+// order of registration, then the failed tries in reverse order, and then the asynchronous AT branches. A rollback handles
+// all branches in reverse order. With plan.Parallel, the order applies within each resource.
 func (t *checker) checkPhaseTwoOrder(r *record, id int64, d decision) {
 	branches := r.state.Branches
 	position := slices.IndexFunc(branches, func(b storage.Branch) bool { return b.ID == id })
@@ -375,13 +375,20 @@ func (t *checker) checkPhaseTwoOrder(r *record, id int64, d decision) {
 		return // a late duplicate
 	}
 	asynchronous := func(i int) bool { return d == commit && branches[i].Type == protocol.TypeAT }
+	failedTry := func(i int) bool { return branches[i].ApplicationData == cancelOnly }
 	for i := range branches {
 		if t.w.plan.Parallel && branches[i].ResourceID != branches[position].ResourceID && !asynchronous(position) {
 			continue
 		}
 		mustPrecede := i > position
-		if d == commit {
-			mustPrecede = !asynchronous(i) && (asynchronous(position) || i < position)
+		switch {
+		case d != commit:
+		case asynchronous(i) || asynchronous(position):
+			mustPrecede = !asynchronous(i)
+		case failedTry(position):
+			mustPrecede = !failedTry(i) || i > position
+		default:
+			mustPrecede = !failedTry(i) && i < position
 		}
 		if mustPrecede && branches[i].Status != protocol.BranchPhaseOneFailed {
 			t.w.violate("orders", "%s: branch %d is ordered to %s before branch %d", r.state.XID, id, d, branches[i].ID)

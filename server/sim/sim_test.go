@@ -71,7 +71,7 @@ func TestSeeds(t *testing.T) {
 // A checked commit contains exactly the work that its initiator knows of, and every reported mismatch is real.
 func TestReceipts(t *testing.T) {
 	testOption(t, Options{Receipts: true}, "a mismatch ends in a commit", "a mismatch ends in a rollback",
-		"a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
+		"a commit cancels a failed try", "a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
 }
 
 func TestReads(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // tccAction simulates a resource manager in TCC mode. Try reserves an amount,
@@ -39,7 +40,7 @@ func newTCC(w *world, index int) *tccAction {
 }
 
 // work implements participant. It registers a branch, and then runs the try.
-func (a *tccAction) work(in scope, _ int, delta int64, done func(bool)) {
+func (a *tccAction) work(in scope, row int, delta int64, done func(bool)) {
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeTCC, ResourceID: a.name, ApplicationData: "{}"}
 	key := ""
 	// Only Qiao's SDK sends an idempotency key. Its suffix, the mark, identifies the
@@ -48,12 +49,51 @@ func (a *tccAction) work(in scope, _ int, delta int64, done func(bool)) {
 		a.requests++
 		key = fmt.Sprintf("%s-%d", a.name, a.requests) + in.mark
 	}
+	doomedAtOnce := in.qiao && in.mark == "" // No receipt would reveal a crash during the try.
+	if doomedAtOnce {
+		m.ApplicationData = cancelOnly
+	}
 	a.register(m, key, func(r *protocol.BranchRegisterResult) {
 		if r == nil || r.Code != protocol.ResultSuccess {
 			done(false)
 			return
 		}
-		a.w.after(a.w.latency(), a.unlessCrashed(func() { done(a.try(r.BranchID, delta)) }))
+		fallBack := func(stored bool) { // The transaction goes on without the failed try.
+			if stored {
+				a.work(in, row, delta, done)
+			} else {
+				done(false)
+			}
+		}
+		a.w.after(a.w.latency(), a.unlessCrashed(func() {
+			switch ok := a.try(r.BranchID, delta); {
+			case ok && doomedAtOnce:
+				a.reportData(m, r.BranchID, "{}", done)
+			case ok || !in.qiao:
+				done(ok)
+			case doomedAtOnce:
+				fallBack(true)
+			default:
+				a.reportData(m, r.BranchID, cancelOnly, fallBack)
+			}
+		}))
+	})
+}
+
+// cancelOnly is the application data of a branch whose try has not succeeded.
+var cancelOnly = ext.CancelOnly{Data: "{}"}.String()
+
+// reportData replaces the application data of a branch, and tells done whether the coordinator has confirmed that.
+func (a *tccAction) reportData(m *protocol.BranchRegister, branchID int64, data string, done func(stored bool)) {
+	report := &protocol.BranchReport{
+		XID: m.XID, BranchID: branchID, ResourceID: a.name, Type: m.Type, Status: protocol.BranchRegistered, ApplicationData: data,
+	}
+	generation := a.generation
+	a.w.call(call{tries: 2, request: request{from: a.caller(), message: report}}, func(answer protocol.Message) {
+		if a.generation == generation {
+			result, _ := answer.(*protocol.BranchReportResult)
+			done(result != nil && result.Code == protocol.ResultSuccess)
+		}
 	})
 }
 
@@ -78,17 +118,21 @@ func (a *tccAction) handlePhaseTwo(m protocol.Message) protocol.Message {
 		return a.randomInvalidResponse(o, decided)
 	}
 	state := a.fence[o.BranchID]
+	confirms := decided == commit && !ext.IsCancelOnly(o.ApplicationData)
+	if decided == commit && !confirms {
+		a.w.reach("a commit cancels a failed try")
+	}
 	switch {
-	case decided == commit && state == fenceTried:
+	case confirms && state == fenceTried:
 		a.total += a.reserved[o.BranchID]
 		delete(a.reserved, o.BranchID)
 		a.fence[o.BranchID] = fenceConfirmed
-	case decided == rollback && state == fenceTried:
+	case !confirms && state == fenceTried:
 		delete(a.reserved, o.BranchID)
 		a.fence[o.BranchID] = fenceCancelled
-	case decided == rollback && state == 0:
+	case !confirms && state == 0:
 		a.fence[o.BranchID] = fenceSuspended
-	case decided == commit && state != fenceConfirmed, decided == rollback && state == fenceConfirmed:
+	case confirms != (state == fenceConfirmed):
 		return phaseTwoResponse(o, decided, retryableStatus(decided), fmt.Sprintf("the fence is in state %d", state))
 	}
 	a.end(o, decided)

@@ -118,21 +118,30 @@ func (e *Register) Key() string {
 // nothingToCommit reports whether a branch needs no phase-two request when its transaction commits.
 func nothingToCommit(b *storage.Branch) bool {
 	m, _ := modeOf(b.Type)
-	return m.commitsInPhaseOne || nothingToDo(b)
+	return (m.commitsInPhaseOne && !IsFailedTry(b)) || nothingToDo(b)
 }
 
 // commitOrders returns the next round of orders (phase-two requests) for a
 // transaction that commits. The orders of one round are sent together.
 //
 // Synchronous branches go first, one at a time in the order of registration. With Parallel, a round includes the first
-// branch of each resource. When only asynchronous branches remain, they all go in one round.
+// branch of each resource. Failed tries follow, so that a cancel that keeps failing does not delay the confirm of its
+// fallback. When only asynchronous branches remain, they all go in one round.
 func (m *Machine) commitOrders(s *storage.State) []Order {
 	if IsSaga(s) {
 		return []Order{sagaOrder(s, sagaBranchID)}
 	}
 	var orders []Order
 	for i := range s.Branches {
-		if b := &s.Branches[i]; !isAsynchronous(b) && m.mayJoinRound(orders, b) {
+		if b := &s.Branches[i]; !isAsynchronous(b) && !IsFailedTry(b) && m.mayJoinRound(orders, b) {
+			orders = append(orders, branchOrder(s, b))
+		}
+	}
+	if len(orders) > 0 {
+		return orders
+	}
+	for i := len(s.Branches) - 1; i >= 0; i-- { // in the order of a rollback
+		if b := &s.Branches[i]; IsFailedTry(b) && m.mayJoinRound(orders, b) {
 			orders = append(orders, branchOrder(s, b))
 		}
 	}

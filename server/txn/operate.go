@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -311,11 +312,12 @@ func FenceStatement(s *storage.State, b *storage.Branch) string {
 		return ""
 	}
 	endStatus := fenceRolledBack
-	if Commits(s) {
+	if Confirms(s, b) {
 		endStatus = fenceCommitted
 	}
+	cancelOnly, _ := ext.ParseCancelOnly(b.ApplicationData)
 	return fmt.Sprintf("UPDATE tcc_fence_log SET status = %d WHERE xid = '%s' AND branch_id = %d AND status = %d",
-		endStatus, strings.ReplaceAll(s.XID, "'", "''"), b.ID, fenceTried)
+		endStatus, strings.ReplaceAll(s.XID, "'", "''"), cmp.Or(cancelOnly.Call, b.ID), fenceTried)
 }
 
 // fenceMarker occurs in the application data of a branch that has a record in the fence table. The other constants are

@@ -64,6 +64,7 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: unprepared, do: []action{changeBranch, parkUnprepared, replyToWaiters, replyNewStatus}},
+		{on: onReport, when: reportsOnCancelledTry, do: []action{refuseCancelledTry}},
 		{on: onAnswers, when: answersToRollback},
 		{on: onAnswers, when: nothingNew},
 		{on: onAnswers, when: sagaCompensated, do: []action{finish(protocol.StatusRollbacked), replyToWaiters}},
@@ -104,6 +105,7 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesAfterRollback, do: []action{refuseLateData}},
+		{on: onReport, when: reportsOnCancelledTry, do: []action{refuseCancelledTry}},
 		{on: onAnswers, do: []action{replyToWaiters}}, // Another server has parked it, but a caller may be waiting here.
 		{on: onTick, when: dueWithForeignStatus, do: []action{parkForeignStatus}},
 		{on: onTick},

@@ -143,8 +143,8 @@ type refused struct{ error }
 
 func (r refused) Unwrap() error { return r.error }
 
-// Refuse marks an error of a try as the participant's final refusal, such as "not enough in stock": the transaction
-// rolls back. It returns nil for nil.
+// Refuse marks an error of a try as the participant's final refusal, such as "not enough in stock": the branch is
+// cancelled. It returns nil for nil.
 func Refuse(err error) error {
 	if err == nil {
 		return nil

@@ -30,8 +30,8 @@ var (
 	// ErrSuspended means that the branch has been tried or cancelled before, so its try must not run (again). The
 	// transaction is rolling back. From [Fence.Step], it means that the step's compensation has already arrived.
 	ErrSuspended = errors.New("the fence already has a record of the branch")
-	// ErrNotTried means that confirm found no record of a try. Either the confirm uses a different database than the
-	// try did, or the try failed and the application ignored its error. The confirm can be retried.
+	// ErrNotTried means that confirm found no record of a try. The confirm may use a different database than the
+	// try did, or a failover may have lost the try. The confirm can be retried.
 	ErrNotTried = errors.New("the fence has no record of a try")
 	// ErrContradiction means that a confirm arrived for a canceled branch, or a cancel for a confirmed branch. A retry
 	// cannot fix that, so an operator must intervene.
@@ -142,7 +142,7 @@ func (f *Fence) rebind(statement string) string {
 // Try runs fn in a local transaction that also records the branch as tried, and commits it. It returns ErrSuspended
 // without running fn if the branch was tried or canceled before.
 //
-// After any error, the global transaction must roll back. The local commit may or may not have happened, and Cancel
+// After any error, the branch must be cancelled. The local commit may or may not have happened, and Cancel
 // finds that out from the record.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	fnStarted := false

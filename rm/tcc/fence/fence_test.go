@@ -296,6 +296,8 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return max(r.id, 1), nil
 }
 
+func (r *registry) ReportBranch(context.Context, rm.Report) error { return nil }
+
 func TestGuardLeavesMissingFunctionsMissing(t *testing.T) {
 	f, err := fence.New(nil, "")
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrRefused means that the participant has permanently refused the operation, with 409 Conflict or the gRPC status
-// ABORTED. If a try is refused, roll the transaction back.
+// ABORTED.
 var ErrRefused = errors.New("the participant refuses")
 
 // Config holds an application's settings for calls to remote participants.
@@ -169,8 +169,8 @@ type responseKey struct{}
 // Call registers a branch of the global transaction that ctx carries, and calls the participant's try for that branch.
 // It returns the HTTP response body or the gRPC response message.
 //
-// If Call fails, the transaction must be rolled back: return the error from the function given to tm.Run. The errors
-// are those of tcc.Handle.Try, and include ErrRefused.
+// If Call fails, the participant gets a cancel even if the transaction commits. The errors are those of
+// tcc.Handle.Try, and include ErrRefused.
 //
 // The participant must use the barrier headers to detect repeated, missing and late calls.
 func (p *Participants) Call(ctx context.Context, c Call) ([]byte, error) {

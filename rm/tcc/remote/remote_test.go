@@ -56,6 +56,8 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return int64(len(r.branches)), nil
 }
 
+func (r *registry) ReportBranch(context.Context, rm.Report) error { return nil }
+
 // last returns the most recently registered branch, as a phase-two request would carry it.
 func (r *registry) last() rm.Branch {
 	reg := r.branches[len(r.branches)-1]
