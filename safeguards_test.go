@@ -90,7 +90,7 @@ func TestAFlagOfWithoutPermitsOnlyItsOwnMistake(t *testing.T) {
 	for name, without := range map[string]client.Safeguard{
 		"CheckedCommits": client.CheckedCommits, "StrictWrites": client.StrictWrites, "CommittedReads": client.CommittedReads,
 		"PreparedBranches": client.PreparedBranches, "LiveInitiators": client.LiveInitiators, "FailFast": client.FailFast,
-		"KeptUndoRecords": client.KeptUndoRecords, "all flags": ^client.Safeguard(0),
+		"all flags": ^client.Safeguard(0),
 	} {
 		t.Run(name, func(t *testing.T) { checkMistakes(t, without, openClient) })
 	}

@@ -17,7 +17,8 @@ var (
 	// ErrCannotValidate means that a query, a called service or the coordinator cannot serve Options.RepeatableRead.
 	ErrCannotValidate = tm.ErrCannotValidate
 	// ErrOutcomeUnknown means that the commit was requested, but the response was lost. The transaction is still
-	// atomic, but it may have committed, so run it again only through a [Once].
+	// atomic, but it may have committed, so run it again only through a [Once]. If the message says that the coordinator
+	// does not know the transaction, check the called services' data first.
 	ErrOutcomeUnknown = tm.ErrOutcomeUnknown
 	// ErrMismatch means that the transaction was rolled back because it held the work of a failed or repeated call. Run it
 	// again, or set Options.Retries.

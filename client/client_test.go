@@ -45,7 +45,7 @@ func TestOpenRegistersTheApplication(t *testing.T) {
 	assert.Equal(t, &protocol.RegisterTM{Identity: identity}, tms[0].Message)
 	assert.Equal(t, &protocol.RegisterRM{Identity: identity}, rms[0].Message)
 	assert.Equal(t, map[string]string{protocol.HeadLevel: protocol.Level}, tms[0].Head)
-	assert.Equal(t, map[string]string{"qiao": "1", "qiao-capabilities": "inquiry,keep-alive,receipts", "qiao-preset": "2"}, rms[0].Head)
+	assert.Equal(t, map[string]string{"qiao": "1", "qiao-capabilities": "inquiry,keep-alive,receipts,keeps-undo", "qiao-preset": "2"}, rms[0].Head)
 }
 
 // Seata's database store cannot begin a transaction without a name.

@@ -310,7 +310,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
 	hello := ext.Hello{Capabilities: ext.Extended}
 	if l.isQiao() {
-		hello.Capabilities = ext.Client | ext.GivesReceipts | ext.CanKeepAlive.If(c.cfg.has(LiveInitiators))
+		hello.Capabilities = ext.Client | ext.GivesReceipts | ext.KeepsUndo | ext.CanKeepAlive.If(c.cfg.has(LiveInitiators))
 		hello.Preset = ext.AllSafeguards
 		fits := c.describeDatabases(&hello, ids)
 		if !fits && len(ids) > 1 {

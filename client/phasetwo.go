@@ -17,7 +17,7 @@ import (
 
 // dispatcher runs phase-two requests, which are the coordinator's requests to commit
 // or roll back a branch. (Identifiers and log messages call them "orders".) It also
-// runs the coordinator's requests to delete old undo records, and its inquiries. An
+// runs the coordinator's requests to clean undo_log, and its inquiries. An
 // inquiry asks what a resource is doing for a stuck transaction, before an operator
 // gets advice.
 //

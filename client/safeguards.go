@@ -29,10 +29,6 @@ const (
 	// FailFast fails a new transaction, or a lock check outside of one, with tm.ErrUnavailable as soon as no node has been
 	// connected for five seconds. Without it, they wait for Config.TMTimeout and Config.RMTimeout.
 	FailFast = safeguard.FailFast
-	// KeptUndoRecords delays the cleanup of undo records that phase two has not deleted. They are kept 90 days longer
-	// than the coordinator's undo.save-days, because they may be needed to undo a transaction that the coordinator's
-	// store has lost.
-	KeptUndoRecords = safeguard.KeptUndoRecords
 )
 
 // has reports whether a safeguard is on.

@@ -20,7 +20,6 @@ func TestAFlagOfWithoutTurnsOffOnlyItsSafeguard(t *testing.T) {
 	for name, without := range map[string]client.Safeguard{
 		"no flag": 0, "CheckedCommits": client.CheckedCommits, "StrictWrites": client.StrictWrites, "CommittedReads": client.CommittedReads,
 		"PreparedBranches": client.PreparedBranches, "LiveInitiators": client.LiveInitiators, "FailFast": client.FailFast,
-		"KeptUndoRecords": client.KeptUndoRecords,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

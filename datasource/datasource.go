@@ -157,7 +157,7 @@ type Config struct {
 	Mode Mode
 
 	// Without turns safeguards off for this data source, in addition to those in the client's Config.Without. It accepts
-	// client.StrictWrites, client.CommittedReads and client.KeptUndoRecords, and ignores the others.
+	// client.StrictWrites and client.CommittedReads, and ignores the others.
 	Without Safeguard
 
 	// Strict logs or refuses writes whose context carries neither a global transaction nor AllowLocal, in any mode. Use

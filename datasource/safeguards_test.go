@@ -183,7 +183,7 @@ func TestALocalWritersUpdateIsNotLost(t *testing.T) {
 	for name, cfg := range map[string]datasource.Config{
 		"by default":               {},
 		"LockReads":                {Isolation: datasource.LockReads},
-		"without other safeguards": {Without: client.StrictWrites | client.KeptUndoRecords},
+		"without other safeguards": {Without: client.StrictWrites | client.FailFast},
 		"other options":            {CompareChangedOnly: true, Strict: datasource.StrictLog, MaxConns: 2, TrustedTriggers: "stock.*"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -113,7 +113,7 @@ type ApplicationAware interface {
 
 // UndoCleaner is a Resource that keeps undo logs.
 type UndoCleaner interface {
-	// DeleteUndo removes undo logs that are older than age.
+	// DeleteUndo removes the entries of the undo log that are older than age, and that no rollback can need.
 	DeleteUndo(ctx context.Context, age time.Duration) error
 }
 

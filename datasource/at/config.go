@@ -44,7 +44,7 @@ type Config struct {
 	ResourceID string
 
 	// Without turns safeguards off, in addition to those that the client has turned off. It accepts
-	// client.CommittedReads and client.KeptUndoRecords, and ignores the others.
+	// client.CommittedReads, and ignores the others.
 	Without safeguard.Set
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.

@@ -43,9 +43,8 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 	return r.rollbacks.Rollback(ctx, b, r.origin)
 }
 
-// DeleteUndo deletes the undo records that are older than age, in batches, and logs
-// their transactions. Under the safeguard KeptUndoRecords, it keeps
-// records for 90 more days. It is safe to call repeatedly.
+// DeleteUndo deletes the markers in undo_log that are older than age. It keeps undo records, whose transactions may still
+// have to be undone, and logs the old ones. It is safe to call repeatedly.
 func (r *Resource) DeleteUndo(ctx context.Context, age time.Duration) error {
 	return r.budget.RunJob(ctx, func() error { return r.source.UndoLog.Purge(ctx, age) })
 }

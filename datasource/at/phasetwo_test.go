@@ -184,15 +184,17 @@ func TestConcurrentRollbacks(t *testing.T) {
 	})
 }
 
-func TestOldUndoRecordsAreDeleted(t *testing.T) {
+func TestAnOldUndoRecordStillRollsBack(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
-		ctx, _ := e.global()
+		before := e.dump(allStock)
+		ctx, x := e.global()
 		e.exec(ctx, "UPDATE stock SET n = 0 WHERE id = 1")
 		e.run("UPDATE undo_log SET log_created = '2001-01-01 00:00:00'")
 		e.exec(ctx, "UPDATE stock SET n = 0 WHERE id = 2")
 		cleaner := rm.UndoCleaner(e.connector.Resource())
 		require.NoError(t, cleaner.DeleteUndo(t.Context(), time.Hour))
-		assert.Equal(t, "1", e.undoRows())
+		e.tc.rollback(x)
+		assert.Equal(t, before, e.dump(allStock))
 	})
 }
 

@@ -195,8 +195,7 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 
 	s.UndoLog, err = undolog.Open(ctx, r.phaseTwoPool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
-		KeepRecords: !cfg.Without.Has(safeguard.KeptUndoRecords),
-		Warnings:    s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
+		Warnings: s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
 	})
 	if err != nil {
 		return err

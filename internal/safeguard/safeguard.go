@@ -19,7 +19,6 @@ const (
 	PreparedBranches                 // roll back if a Seata client has reported an XA branch as failed
 	LiveInitiators                   // roll back soon after the process that began the transaction has died
 	FailFast                         // fail new transactions early while no coordinator is connected
-	KeptUndoRecords                  // keep leftover undo records longer
 )
 
 // Has reports whether s includes any of others.

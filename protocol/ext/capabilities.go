@@ -51,6 +51,7 @@ const (
 	CanShowHiddenErrors // The node knows the ReportHazard kind `hidden-error`.
 	CanWarnOfWrites     // The node knows the ReportHazard kinds `lost-update` and `outside-transaction`.
 	GivesReceipts       // Each adapter of the client gives receipts, so the client cannot explain a reply without one.
+	KeepsUndo           // On UndoLogDelete, the client deletes only markers, and keeps undo records. A node sends that message to no other client.
 )
 
 // capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
@@ -59,7 +60,7 @@ var capabilityNames = []string{
 	"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive",
 	"", "", // Extended and Listed
 	"warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors",
-	"write-warnings", "receipts",
+	"write-warnings", "receipts", "keeps-undo",
 }
 
 const (

@@ -129,7 +129,7 @@ type Config struct {
 	// XAFailureRollsBack turns a commit into a rollback if a client of Seata has reported an XA branch as failed.
 	XAFailureRollsBack bool
 
-	// UndoSaveDays is the age in days at which the periodic cleanup deletes undo records from the clients' databases.
+	// UndoSaveDays is the age in days at which the periodic cleanup deletes the markers in undo_log from the clients' databases.
 	// UndoDeletePeriod is the interval between cleanups.
 	UndoSaveDays     int
 	UndoDeletePeriod time.Duration

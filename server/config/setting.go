@@ -110,8 +110,8 @@ func Settings(c *Config) []Setting {
 		{"xa-not-found-grace", "how long after a transaction's timeout the server still waits for an XA branch that the database does not know", asDuration(&c.XANotFoundGrace), seata("server.xaerNotaRetryTimeout")},
 		{"xa-failure-rolls-back", "roll a transaction back instead of committing it if a Seata client has reported an XA branch as failed; before Seata 2.7, a failed PREPARE and a deliberate local rollback are reported alike", asBool(&c.XAFailureRollsBack), nil},
 		{"parallel-branches", "send a transaction's phase-two requests to different resources in parallel instead of sequentially", asBool(&c.ParallelBranches), seata("server.enableParallelHandleBranch")},
-		{"undo.save-days", "age in days after which services are told to delete undo records; the records of open transactions are kept", asInt(&c.UndoSaveDays), seata("server.undo.logSaveDays")},
-		{"undo.delete-period", "how often services are told to delete old undo records", asDuration(&c.UndoDeletePeriod), seata("server.undo.logDeletePeriod")},
+		{"undo.save-days", "age in days after which Go services delete the markers in undo_log; undo records are kept", asInt(&c.UndoSaveDays), seata("server.undo.logSaveDays")},
+		{"undo.delete-period", "how often services are told to delete old markers", asDuration(&c.UndoDeletePeriod), seata("server.undo.logDeletePeriod")},
 	}, c.History.settings())
 }
 

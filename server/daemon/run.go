@@ -42,7 +42,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// undoDeletionDelay is the time from startup until clients are first asked to delete old undo logs. Seata uses the same
+// undoDeletionDelay is the time from startup until clients are first asked to clean undo_log. Seata uses the same
 // delay.
 const undoDeletionDelay = 3 * time.Minute
 
@@ -509,6 +509,8 @@ func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener)
 		s.work.Go(func() { s.watchLeader(background) })
 		s.work.Go(func() { s.watchDisk(background) })
 	}
-	s.work.Go(func() { s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, s.undoDays) })
+	s.work.Go(func() {
+		s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, int16(s.cfg.UndoSaveDays))
+	})
 	return background
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -61,7 +62,8 @@ func TestUnregisterRM(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()
 	who := protocol.Identity{Version: "2.6.0", ApplicationID: "app", Group: "g"}
-	c.send(frame.Request, 1, &protocol.RegisterRM{Identity: who, ResourceIDs: "db1,db2"}, nil)
+	c.send(frame.Request, 1, &protocol.RegisterRM{Identity: who, ResourceIDs: "db1,db2"},
+		ext.Hello{Capabilities: ext.Client | ext.KeepsUndo, Preset: ext.AllSafeguards}.Head())
 	c.receive()
 	c.send(frame.Request, 2, &protocol.UnregisterRM{Identity: who, ResourceIDs: "db1,unknown"}, nil)
 	f, m := c.receive()

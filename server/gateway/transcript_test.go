@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"os"
-	"sort"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -111,7 +110,6 @@ type player struct {
 	clients map[int]*client
 	// answers holds the coordinator's responses, in the order of the requests.
 	answers []protocol.Message
-	undone  bool
 }
 
 func (p *player) decide(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
@@ -137,9 +135,6 @@ func (p *player) play(r *recorded) {
 		p.playRequest(r)
 	case r.From == "server" && r.frame.MessageType == frame.Request:
 		p.playOrder(r)
-	case r.From == "server" && r.frame.MessageType == frame.OneWay && !p.undone:
-		p.undone = true
-		p.playUndoLogDeletion()
 	}
 }
 
@@ -268,20 +263,4 @@ func withID(b []byte, id uint32) []byte {
 	b = bytes.Clone(b)
 	binary.BigEndian.PutUint32(b[12:], id)
 	return b
-}
-
-func (p *player) playUndoLogDeletion() {
-	var want, got []string
-	for _, r := range p.records {
-		if r.From == "server" && r.frame.MessageType == frame.OneWay {
-			want = append(want, hex.EncodeToString(withID(r.bytes, 0)))
-		}
-	}
-	p.cfg.Peers.DeleteUndoLogs(7)
-	for range want {
-		got = append(got, hex.EncodeToString(withID(p.client(2).readFrame(), 0)))
-	}
-	sort.Strings(want)
-	sort.Strings(got)
-	require.Equal(p.t, want, got)
 }

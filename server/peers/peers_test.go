@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
@@ -325,6 +326,13 @@ func TestDeleteUndoLogsOncePerResource(t *testing.T) {
 	for _, c := range []*Channel{
 		w.rm(t, "app", "10.0.0.1:1", "db1,db2"), w.rm(t, "app", "10.0.0.1:2", "db1"), w.rm(t, "app2", "10.0.0.2:1", "db1"),
 	} {
+		c.SetCapabilities(ext.KeepsUndo)
+		conns = append(conns, c.conn.(*fakeConn))
+	}
+	// These clients would delete undo records too.
+	for i, can := range []ext.Capabilities{0, ext.Listed | ext.SeataUndo, ext.Client} {
+		c := w.rm(t, "app3", fmt.Sprint("10.0.0.3:", i+1), fmt.Sprint("db1,other", i))
+		c.SetCapabilities(can)
 		conns = append(conns, c.conn.(*fakeConn))
 	}
 	conns[0].err = errors.New("gone")

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
@@ -114,12 +115,13 @@ func TestSamePortAtTwoNodes(t *testing.T) {
 	require.Empty(t, w.resources)
 }
 
-// Each node asks only its own clients to delete old undo records.
+// Each node asks only its own clients to clean undo_log.
 func TestUndoLogsOfOtherNodesAreTheirs(t *testing.T) {
 	w := newWorld()
-	w.remote(t, "b", "app", "10.0.0.1:1001", "db")
+	w.remote(t, "b", "app", "10.0.0.1:1001", "db").SetCapabilities(ext.KeepsUndo)
 	w.DeleteUndoLogs(7)
 	here := w.rm(t, "app", "10.0.0.1:1001", "db")
+	here.SetCapabilities(ext.KeepsUndo)
 	w.DeleteUndoLogs(7)
 	require.Len(t, here.conn.(*fakeConn).told(), 1)
 }

@@ -10,10 +10,6 @@ import (
 // is missing or unreadable.
 type Version int64
 
-// versionUndoLogDelete is the first version that knows the message UndoLogDelete. An older client closes the connection
-// when it receives the message.
-var versionUndoLogDelete = NewVersion(0, 8, 0)
-
 // NewVersion returns the Version major.minor.patch. The minor and patch numbers take 20 bits each.
 func NewVersion(major, minor, patch int64) Version {
 	return Version(major<<40 | minor<<20 | patch)

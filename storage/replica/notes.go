@@ -33,12 +33,6 @@ type localReads interface {
 	Others(ctx context.Context) ([]storage.Node, error)
 }
 
-// ScanApplied is like Scan, but works on any node. On a follower, the result lacks changes whose entries the node has
-// not applied yet.
-func (s *Store) ScanApplied(ctx context.Context, after int64, f func(storage.State) bool) error {
-	return s.state.Scan(ctx, after, f)
-}
-
 // PutNote implements storage.Movable.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	return s.Apply(ctx, &storage.Batch{Notes: []storage.Note{n}})

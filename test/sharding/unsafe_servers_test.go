@@ -40,7 +40,7 @@ func openAT(t *testing.T, s server, without client.Safeguard) (*client.Client, *
 // expectUnsafe checks that AT refuses a server for the given reason, even if the client has turned off the safeguards
 // of data sources.
 func expectUnsafe(t *testing.T, s server, reason string) {
-	for _, without := range []client.Safeguard{0, client.CommittedReads | client.StrictWrites | client.KeptUndoRecords} {
+	for _, without := range []client.Safeguard{0, client.CommittedReads | client.StrictWrites} {
 		_, _, err := openAT(t, s, without)
 		require.ErrorContains(t, err, reason)
 	}

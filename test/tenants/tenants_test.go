@@ -235,7 +235,7 @@ func (a *application) testReconnect(t *testing.T) {
 	require.NoError(t, a.commitAndRollBack(t.Context(), len(a.credits)-1))
 }
 
-// Once a day, the coordinator asks all resources at the same time to delete old undo records.
+// Once a day, the coordinator asks all resources at the same time to clean undo_log.
 func testPurge(t *testing.T, s *server) {
 	resources := make([]*at.Resource, len(s.dsns))
 	startApplication(t, s, func(t *testing.T, app *qiao.App, cfg datasource.Config) (credit, error) {

@@ -46,10 +46,8 @@ type Options struct {
 	// Compressor names the compression algorithm for records that are longer than Threshold bytes.
 	Compressor string
 	Threshold  int
-	// KeepRecords makes Purge keep records for extraRetention beyond the requested age. Warnings is the logger to which Purge
-	// reports old records.
-	KeepRecords bool
-	Warnings    *slog.Logger
+	// Warnings is the logger to which Purge reports old records.
+	Warnings *slog.Logger
 }
 
 // Log gives access to the undo_log table of one database. It is safe for concurrent use.

@@ -53,6 +53,6 @@ func (d *doctor) checkLost(ctx context.Context, db *sql.DB, dialect schema.Diale
 		Found: fmt.Sprintf("transactions that have changed this database, but are neither open nor known to have committed: %d. "+
 			"If the coordinator's store has lost writes or was restored, they may be half applied", len(lost)),
 		Remedy: "`qiao tx sql --dsn '…'` shows their changes as the SQL that undoes them. Check first that they have not committed, " +
-			"as \"Lost transactions\" in docs/operating.md describes. Do that soon: the records are deleted when they are old (undo.save-days)",
+			"as \"Lost transactions\" in docs/operating.md describes",
 	})
 }
