@@ -34,7 +34,7 @@ func applicationRoutes() []route {
 		},
 		{
 			method: http.MethodPost, path: "transactions/{xid}/commit", summary: "Commit; 409 if the decision is to roll back",
-			requiredRole: roleApplication, result: operator.Progress{}, handler: (*Server).commit,
+			requiredRole: roleApplication, body: operator.CommitRequest{}, optionalBody: true, result: operator.Progress{}, handler: (*Server).commit,
 		},
 		{
 			method: http.MethodPost, path: "transactions/{xid}/rollback", summary: "Roll back; 409 if the decision is to commit",
@@ -106,15 +106,24 @@ func (s *Server) enlist(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, badRequest("correct the branch; the server's setting http.allow lists the URLs that it may have", err.Error())
 	}
-	m, _, err := s.submit(ctx, q, registration, ext.Register{RequestKey: hex.EncodeToString(q.keyHash[:])}.Head())
+	mark, receipt := markFor(q, branch.Call)
+	m, _, err := s.submit(ctx, q, registration, ext.Register{RequestKey: hex.EncodeToString(q.keyHash[:]) + mark}.Head())
 	if err != nil {
 		return nil, err
 	}
-	return operator.Enlisted{XID: q.xid, Branch: m.(*protocol.BranchRegisterResult).BranchID}, nil
+	return operator.Enlisted{XID: q.xid, Branch: m.(*protocol.BranchRegisterResult).BranchID, Receipt: receipt}, nil
 }
 
 func (s *Server) commit(ctx context.Context, q *request) (any, error) {
-	return s.decide(ctx, q, operator.DecisionCommit, &protocol.GlobalCommit{Global: protocol.Global{XID: q.xid}}, nil)
+	var check ext.Commit
+	if receipts := q.body.(*operator.CommitRequest).Receipts; receipts != nil {
+		combined, err := combineReceipts(q.xid, receipts)
+		if err != nil {
+			return nil, err
+		}
+		check = ext.Commit{Receipt: &combined, Checked: true}
+	}
+	return s.decide(ctx, q, operator.DecisionCommit, &protocol.GlobalCommit{Global: protocol.Global{XID: q.xid}}, check.Head())
 }
 
 func (s *Server) rollback(ctx context.Context, q *request) (any, error) {
@@ -136,8 +145,11 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 		return p, err
 	}
 	if p.Decision != want {
-		return p, apiError(operator.CodeConflict, "the decision is final",
-			fmt.Sprintf("the decision on %s is %s: it is %s", q.xid, p.Decision, p.Status))
+		message := fmt.Sprintf("the decision on %s is %s: it is %s", q.xid, p.Decision, p.Status)
+		if mismatch := ext.ParseVerdict(head).Mismatch; mismatch != "" {
+			message += ", because " + mismatch
+		}
+		return p, apiError(operator.CodeConflict, "the decision is final", message)
 	}
 	return p, nil
 }

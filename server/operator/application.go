@@ -27,12 +27,24 @@ type NewBranch struct {
 	// Headers are sent with the same calls. The limit is 16 headers and 4096 bytes in total. Their values are never
 	// shown.
 	Headers map[string]string `json:"headers,omitempty"`
+	// Call is the header Qiao-Call of the request that the application is serving. If that header asks for a receipt,
+	// the branch commits only if the caller gets Enlisted.Receipt in a successful reply.
+	Call string `json:"call,omitempty"`
 }
 
 // Enlisted is the response to NewBranch. The branch is stored durably, so the application may run its try.
 type Enlisted struct {
 	XID    string `json:"xid"`
 	Branch int64  `json:"branch,string"`
+	// Receipt is the value for the header Qiao-Receipt of the application's reply. It is set if NewBranch.Call is.
+	Receipt string `json:"receipt,omitempty"`
+}
+
+// CommitRequest is a request to commit a transaction over HTTP.
+type CommitRequest struct {
+	// Receipts holds the header Qiao-Receipt of each successful reply. If the list is present, even if it is empty, the
+	// transaction rolls back if a service has other work for a call that asked for a receipt.
+	Receipts []string `json:"receipts,omitzero"`
 }
 
 // RollbackRequest is a request to roll a transaction back over HTTP.

@@ -100,9 +100,9 @@ func file(t *testing.T, text string) string {
 
 // answer has the fields of all API responses. Decoding fails if an id is not a JSON string.
 type answer struct {
-	XID, Branch, Decision, Status, Message string
-	Done                                   bool
-	code                                   int
+	XID, Branch, Receipt, Decision, Status, Message string
+	Done                                            bool
+	code                                            int
 }
 
 // app is an application that sends its requests to one node.

@@ -41,10 +41,10 @@ class Account:
     coordinator: str
     database: str
 
-    def enlist(self, xid: str, debit: Debit) -> str:
-        """Add a branch to the transaction, and return its id."""
+    def enlist(self, xid: str, call: str, debit: Debit) -> dict[str, str]:
+        """Add a branch to the transaction, and return the coordinator's answer."""
         url = f"http://{self.listen}/tcc"
-        branch = json.dumps({"action": ACTION, "confirm": url, "cancel": url, "body": debit})
+        branch = json.dumps({"action": ACTION, "confirm": url, "cancel": url, "body": debit, "call": call})
         headers = {
             "Content-Type": "application/json",
             "Qiao-Application": "shop-account",
@@ -57,11 +57,11 @@ class Account:
                 with closing(HTTPConnection(self.coordinator, timeout=30)) as connection:
                     connection.request("POST", f"/api/v2/transactions/{quote(xid, safe='')}/branches", branch, headers)
                     response = connection.getresponse()
-                    answer = json.load(response)
+                    answer: dict[str, str] = json.load(response)
             except (OSError, HTTPException):
                 continue
             if response.status == 200:
-                return str(answer["branch"])
+                return answer
             if response.status not in (429, 503):
                 raise RuntimeError(answer["message"])
         raise RuntimeError("the coordinator is unavailable")
@@ -82,14 +82,16 @@ def create_app() -> Flask:
     app.config["MAX_CONTENT_LENGTH"] = MAX_BODY
 
     @app.post("/debit")
-    def debit() -> tuple[str, int]:
+    def debit() -> tuple[str, int, dict[str, str]]:
         # gunicorn drops TX_XID, like every header with an underscore. Qiao-Call begins with the XID.
-        xid, *parameters = request.headers.get("Qiao-Call", "").split(";")
+        call = request.headers.get("Qiao-Call", "")
+        xid, *parameters = call.split(";")
         if not xid or "type=SETTLES" in parameters:  # that marks a call from phase two
-            return "a debit needs a global transaction: send its XID in the header Qiao-Call", 400
+            return "a debit needs a global transaction: send its XID in the header Qiao-Call", 400, {}
         body = request.get_json(force=True)
-        account.run("try", xid, account.enlist(xid, body), body)
-        return "", 200
+        enlisted = account.enlist(xid, call, body)
+        account.run("try", xid, enlisted["branch"], body)
+        return "", 200, {"Qiao-Receipt": enlisted["receipt"]}
 
     @app.post("/tcc")
     def phase_two() -> tuple[str, int]:

@@ -12,7 +12,7 @@ class AccountTest(unittest.TestCase):
         """Return the status of a request, and the transactions in which it has worked."""
         with (
             patch.dict(os.environ, SETTINGS),
-            patch("account.Account.enlist"),
+            patch("account.Account.enlist", return_value={"branch": "3", "receipt": "2"}),
             patch("account.Account.run") as run,
         ):
             response = account.create_app().test_client().post(path, headers=headers, json={})

@@ -1,6 +1,6 @@
 // The shop's points service. It joins its caller's transaction over HTTP.
 import { readFileSync } from "node:fs";
-import { createServer, type IncomingMessage } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { buffer } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
 import { parseArgs } from "node:util";
@@ -12,6 +12,11 @@ interface Award {
   order: number;
   customer: string;
   points: number;
+}
+
+interface Enlisted {
+  branch: string;
+  receipt?: string;
 }
 
 const ACTION = "points-award";
@@ -33,8 +38,8 @@ const [secret = ""] = readFileSync(secretFile, "utf8").trim().split(/\s/);
 const db = new Database(database);
 db.exec("PRAGMA busy_timeout = 30000");
 
-/** Adds a branch to the transaction, and returns its id. */
-async function enlist(xid: string, award: Award): Promise<string> {
+/** Adds a branch to the transaction. call is the header Qiao-Call. */
+async function enlist(xid: string, call: string, award: Award): Promise<Enlisted> {
   const url = `http://${listen}/tcc`;
   for (let attempt = 1; attempt <= 5; attempt++) {
     const response = await fetch(`http://${coordinator}/api/v2/transactions/${encodeURIComponent(xid)}/branches`, {
@@ -45,12 +50,12 @@ async function enlist(xid: string, award: Award): Promise<string> {
         // If our caller repeats its request, it gets the same branch, and the fence skips the try.
         "Idempotency-Key": `award-${award.order}`,
       },
-      body: JSON.stringify({ action: ACTION, confirm: url, cancel: url, body: award }),
+      body: JSON.stringify({ action: ACTION, confirm: url, cancel: url, body: award, call }),
       signal: AbortSignal.timeout(30_000),
     }).catch(() => undefined);
     if (response) {
-      const answer = (await response.json()) as { branch: string; message?: string };
-      if (response.ok) return answer.branch;
+      const answer = (await response.json()) as Enlisted & { message?: string };
+      if (response.ok) return answer;
       if (response.status !== 429 && response.status !== 503) throw new Error(answer.message);
     }
     await setTimeout(200 * attempt);
@@ -67,7 +72,7 @@ function run(op: Op, xid: string, branch: string, award: Award): Promise<void> {
   });
 }
 
-async function route(request: IncomingMessage): Promise<number> {
+async function route(request: IncomingMessage, response: ServerResponse): Promise<number> {
   const header = (name: string): string => String(request.headers[name] ?? "");
   if (!header("content-length")) return 411;
   if (Number(header("content-length")) > MAX_BODY) return 413;
@@ -76,7 +81,9 @@ async function route(request: IncomingMessage): Promise<number> {
   if (request.url === "/award") {
     const xid = header("tx_xid");
     if (!xid) return 400;
-    await run("try", xid, await enlist(xid, award), award);
+    const { branch, receipt } = await enlist(xid, header("qiao-call"), award);
+    await run("try", xid, branch, award);
+    if (receipt) response.setHeader("Qiao-Receipt", receipt);
     return 200;
   }
   if (request.url !== "/tcc") return 404;
@@ -87,7 +94,7 @@ async function route(request: IncomingMessage): Promise<number> {
 
 const address = new URL(`http://${listen}`);
 createServer((request, response) => {
-  route(request).then(
+  route(request, response).then(
     (status) => response.writeHead(status).end(),
     (error: unknown) => response.writeHead(error instanceof RefusedError ? 409 : 500).end(String(error)),
   );
