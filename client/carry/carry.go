@@ -26,6 +26,7 @@
 //   - If the request's headers are not a map, delete those for which [IsKey] is true, so that no forwarded header
 //     competes with the new ones.
 //   - Write the pairs from [Outgoing.Replace] to the request.
+//   - For a unary call, use [Running] if it may write, and send it through [Outgoing.Transmit].
 //   - Pass the call's outcome to [Outgoing.Done].
 //
 // In the called service:
@@ -36,7 +37,8 @@
 //   - If the framework reports when a caller gives up, call [Incoming.Watch].
 //   - Run the handler through [Incoming.Run], with the context from Serve.
 //
-// For messages that have no reply, [Pairs], [Replace] and [Policy.Join] do the same without receipts.
+// For messages that have no reply, [Pairs], [Replace] and [Policy.Join] do the same without receipts. Do not serve a call
+// with Join alone: its caller could not notice a repetition, and refuses a reply that nothing accounts for.
 //
 // Each call gets its own context, so there is nothing to restore afterwards, whichever goroutine serves the next call.
 // A stream's context is checked once, before the first message, and holds until the stream ends. See

@@ -180,7 +180,8 @@ func TestARetryMayFindThatItsWorkIsDone(t *testing.T) {
 		}, "ok"))))
 		attempts := 0
 		err = l.app.TM().Run(t.Context(), tm.Options{Retries: 2}, conflictingOnce(func(ctx context.Context) error {
-			if attempts++; attempts == 2 { // Another request has created the row after the rollback.
+			attempts++
+			if attempts == 2 { // Another request has created the row after the rollback.
 				_, err := l.db.ExecContext(outside, "INSERT INTO entry (id) VALUES (7)")
 				require.NoError(t, err)
 			}
