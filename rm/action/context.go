@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"reflect"
 	"slices"
 	"time"
 
@@ -93,6 +94,18 @@ func Encode(env Environment, arg any) (string, error) {
 	}
 	data = append(data, argJSON[1:]...) // without its opening brace
 	return string(append(data, '}')), nil
+}
+
+// CheckArgument completes the check of [Encode] for an action whose argument is an interface, such as any. Encode sees
+// only the dynamic type, but phase two decodes a T.
+func CheckArgument[T any](arg T) error {
+	if reflect.TypeFor[T]().Kind() != reflect.Interface {
+		return nil
+	}
+	if _, err := exactjson.Encode(arg); err != nil {
+		return fmt.Errorf("argument: %w", err)
+	}
+	return nil
 }
 
 // findReservedField returns the name of a top-level field of the JSON object that collides with a reserved name. As an

@@ -105,6 +105,9 @@ func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
 }
 
 func (h *Handle[T, R]) call(ctx context.Context, arg T) (result R, err error) {
+	if err := action.CheckArgument(arg); err != nil {
+		return result, err
+	}
 	ctx, err = h.running.Register(ctx, h.coordinator, protocol.TypeSagaAnnotation, action.Environment{
 		Action: h.action.Name, Fenced: h.action.Fenced, Try: "call", Cancel: "compensate", Started: time.Now(),
 	}, arg)

@@ -105,6 +105,9 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 // ErrNoTransaction, an error of rm.Coordinator.RegisterBranch, or the error of the action's Try.
 func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 	return h.try(ctx, arg, func() (context.Context, error) {
+		if err := action.CheckArgument(arg); err != nil {
+			return ctx, err
+		}
 		return h.running.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
 			Action: h.action.Name, Fenced: h.action.Fenced, Try: "try", Confirm: "confirm", Cancel: "cancel", Started: time.Now(),
 		}, arg)

@@ -114,6 +114,15 @@ func TestCloseLetsARunCommit(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
+func TestAnActionOnAnyRefusesAValueWhoseTypeWouldChange(t *testing.T) {
+	c := openClient(t, client.Config{})
+	never := func(context.Context, any) error { t.Error("the action was called"); return nil }
+	h, err := tcc.Register(t.Context(), c.RM(), tcc.Action[any]{Name: "pay", Try: never, Confirm: never, Cancel: never})
+	require.NoError(t, err)
+	err = c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return h.Try(ctx, 7) })
+	assert.ErrorContains(t, err, "the int in an any would come back as int64")
+}
+
 func TestAnIntegerReachesPhaseTwoAsAnInteger(t *testing.T) {
 	const want = int64(3)
 	c := openClient(t, client.Config{})
