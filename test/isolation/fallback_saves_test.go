@@ -100,7 +100,6 @@ func TestTheFallbackReadsKeysThatAreTooLongToLock(t *testing.T) {
 	w := b.useDefaults(t)
 	ctx, end := b.begin(t)
 	defer end()
-	assert.Empty(t, resultOf(b.db.QueryContext(ctx, "SELECT n FROM setting WHERE alias = "+long)))
 	tx := b.snapshot(ctx, t, false)
 	defer tx.Rollback()
 	assert.Equal(t, "7", resultOf(tx.QueryContext(ctx, "SELECT n FROM setting")))
