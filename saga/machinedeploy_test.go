@@ -149,6 +149,7 @@ func TestAMachineThatADeployBreaksGoesToAnotherNode(t *testing.T) {
 		"earlier release, shared type": {old: []string{sale}, after: services{"charge": cents, "refund": never}, unrecorded: true, want: saga.ErrChanged},
 		"earlier release, new definition": {old: []string{saleWith(`{"amount": 70}`)}, next: []string{saleWith(`{"cents": 70}`)},
 			after: services{"refund": never}, unrecorded: true, want: saga.ErrChanged},
+		"begun by Java":   {old: []string{sale}, after: services{"refund": never}, unrecorded: true, want: saga.ErrChanged},
 		"no compensation": {old: []string{sale}, after: services{"refund": nil}, want: saga.ErrNoService},
 		"no inner compensation": {old: []string{salePayment, nestedSale}, next: []string{strings.Replace(salePayment, `"refund"`, `"ship"`, 1)},
 			after: services{"refund": nil}, want: saga.ErrNoService},
