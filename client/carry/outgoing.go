@@ -393,9 +393,15 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 		}
 	}
 	for _, header := range headers {
-		maps.DeleteFunc(header, func(key string, _ []string) bool { return strings.EqualFold(key, KeyReceipt) })
+		maps.DeleteFunc(header, func(key string, _ []string) bool { return isReceiptKey(key) })
 	}
 	return receipt, hidden, kind
+}
+
+// isReceiptKey reports whether a reply's header holds a receipt. Triple sends its trailers to a plain HTTP client as
+// headers with a prefix.
+func isReceiptKey(key string) bool {
+	return strings.EqualFold(key, KeyReceipt) || strings.EqualFold(key, "Trailer-"+KeyReceipt)
 }
 
 // receiptValues yields the comma-separated values of KeyReceipt.
@@ -403,7 +409,7 @@ func receiptValues(headers []map[string][]string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, header := range headers {
 			for key, values := range header {
-				if !strings.EqualFold(key, KeyReceipt) {
+				if !isReceiptKey(key) {
 					continue
 				}
 				for text := range strings.SplitSeq(strings.Join(values, ","), ",") {

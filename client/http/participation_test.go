@@ -3,6 +3,7 @@ package http_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	nethttp "net/http"
 	"sync/atomic"
@@ -79,6 +80,9 @@ func TestOrdinaryCallsNeedNoReceipt(t *testing.T) {
 		"status 308 to a service":     put(ours, redirectTo(t, nethttp.StatusPermanentRedirect, stock)),
 		"a service that redirects to a page": put(ours, listen(t,
 			joined(nethttp.RedirectHandler(thirdParty, nethttp.StatusSeeOther).ServeHTTP))),
+		"a Triple service": put(ours, listen(t, nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+			w.Header().Set("Trailer-"+carry.KeyReceipt, fmt.Sprint(xid.ID(r.Header.Get(xid.Key))))
+		}))),
 		"a service that forwards the request, but not the receipt": put(ours, listen(t, forwardTo(listen(t, joined(handle(l.add, "ok")))))),
 	} {
 		require.NoError(t, l.run(t, call), name)

@@ -70,3 +70,22 @@ func TestAThirdPartyIsSuspendedOrSkipped(t *testing.T) {
 	assert.Empty(t, o.failures)
 	assert.Regexp(t, "lost reply of call POST .*: ok", o.log)
 }
+
+// A request without the context looks like one that is meant to survive a rollback, so only a test can find it.
+func TestARequestWithoutTheContextFails(t *testing.T) {
+	s := openShop(t, sqlite, datasource.AT)
+	stock := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		// The test also injects faults into this transaction.
+		_ = s.client.TM().Run(r.Context(), tm.Options{Name: "take"}, func(ctx context.Context) error { return take(s.db)(ctx, "1") })
+	}), qiaohttp.Config{}))
+	defer stock.Close()
+	web := &http.Client{Transport: &qiaohttp.Transport{Base: stock.Client().Transport}}
+	failures := s.atomic(s.flow(func(context.Context, string) error {
+		response, err := web.Post(stock.URL, "text/plain", nil)
+		if err != nil {
+			return err
+		}
+		return response.Body.Close()
+	})).failures
+	assert.Contains(t, failures, "context")
+}
