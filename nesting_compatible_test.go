@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"testing"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
-	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -79,7 +77,7 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 				}
 				allStyles := sequence(unusual, prepared, w.localTx(unusual, add(row, 1), unusual))
 				require.NoError(t, w.inStep(t, allStyles))
-				require.NoError(t, w.inStep(t, w.run(allStyles)))
+				require.NoError(t, w.inStep(t, allStyles))
 				require.NoError(t, w.runToEnd(t, w.try(w.action(true, unusual, unusual, nothing)))(t.Context(), w.db))
 				assert.Equal(t, 100, w.number(t, "SELECT sum(n) FROM other"))
 				assert.Equal(t, 2, w.balance(t, row))
@@ -150,7 +148,7 @@ func TestActionsChangeRowsOfTheirOwnTransaction(t *testing.T) {
 		w := newWorld(t, impatient(driver, dsn))
 		for end, want := range map[bool]int{false: 111, true: 0} {
 			row := w.newRow(t)
-			a := w.action(false, w.run(add(row, 10)), add(row, 100), w.remote(add(row, -10)))
+			a := w.action(false, w.remote(add(row, 10)), add(row, 100), w.remote(add(row, -10)))
 			err := w.runToEnd(t, add(row, 1), w.try(a), failIf(end))(t.Context(), w.db)
 			assert.Equal(t, end, err != nil, err)
 			assert.Equal(t, want, w.balance(t, row))
@@ -519,9 +517,7 @@ func TestCompensationsAndRunsInStepsWaitLongerThanLockWait(t *testing.T) {
 	assert.Equal(t, len(undos)+1, w.balance(t, row))
 }
 
-func TestRunInAStepWarnsOfALocalTable(t *testing.T) {
-	var log syncbuf.Buffer
-	w := newWorld(t, qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "account", Log: slog.New(slog.NewTextHandler(&log, nil))})
-	require.NoError(t, w.inStep(t, w.run(add(w.newRow(t), 1))))
-	assert.Contains(t, log.String(), "remove the table from LocalTables")
+func TestRunInAStepRefusesALocalTable(t *testing.T) {
+	w := newWorld(t, qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "account"})
+	assert.ErrorContains(t, w.inStep(t, w.run(add(w.newRow(t), 1))), "remove the table from LocalTables")
 }

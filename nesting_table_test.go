@@ -24,7 +24,6 @@ type rule string
 const (
 	joins    rule = "joins"    // it commits or rolls back with the outer transaction
 	separate rule = "separate" // it is atomic by itself, and the outer mode's rollback leaves it to the application
-	canceled rule = "canceled" // it is a part of a try, whose cancel must undo it, even after a failure
 
 	// The other rules are refusals. Each value is a part of the error's remedy.
 	needsRun      rule = "inside tm.Run"
@@ -97,7 +96,7 @@ func (w *world) tccModes(t *testing.T) (modes []outerMode) {
 		}
 	}
 	for prefix, fenced := range map[string]bool{"": false, "fenced ": true} {
-		inTry := rules{canceled, separate, joins}
+		inTry := rules{separate, separate, joins}
 		if fenced {
 			inTry = outside
 		}
@@ -260,7 +259,7 @@ func (c nestingCase) check(t *testing.T, w *world, outer outerMode, inner innerW
 
 	err := result.get(t)
 	kept := 0
-	refused := inner.rule != joins && inner.rule != separate && inner.rule != canceled
+	refused := inner.rule != joins && inner.rule != separate
 	switch {
 	case c.innerFails && inner.name == "write": // it fails before its only statement
 		assert.ErrorIs(t, err, errDeclined)
@@ -270,9 +269,6 @@ func (c nestingCase) check(t *testing.T, w *world, outer outerMode, inner innerW
 		assert.ErrorIs(t, err, qiao.ErrLockConflict)
 	case c.innerFails:
 		assert.ErrorIs(t, err, errDeclined)
-		if inner.rule == canceled { // This table's cancels do nothing, which shows that nothing is undone twice.
-			kept = 1
-		}
 	default:
 		assert.NoError(t, err)
 		if !c.outerFails || inner.rule != joins {

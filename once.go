@@ -172,10 +172,10 @@ var errKeyTaken = errors.New("another call has taken the key first")
 
 // requireBranches returns an error unless a rollback would undo the writes of ctx, and so free the key.
 func requireBranches(ctx context.Context) error {
-	switch xid.ActiveType(ctx) {
-	case "":
+	switch {
+	case xid.ActiveType(ctx) != xid.TypeAT:
 		return fmt.Errorf("%w, and a degraded client cannot roll a key back", ErrUnavailable)
-	case xid.TypeTCC, xid.TypeSaga:
+	case xid.Enclosing(ctx).IsTry():
 		return errors.New("a rollback would not free a key that is taken in a TCC try; use a fenced action there")
 	}
 	return nil

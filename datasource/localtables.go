@@ -8,7 +8,6 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
-	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // tableSet holds the names of Config.LocalTables in lower case. These are the tables
@@ -50,10 +49,6 @@ func (s *strictConnector) CheckGlobalWrite(ctx context.Context, query string) er
 	if i < 0 {
 		return nil
 	}
-	err := s.report(ctx, fmt.Errorf("a global transaction writes to the local table %s", tables[i]), sqlCallers(),
+	return s.report(ctx, fmt.Errorf("a global transaction writes to the local table %s", tables[i]), sqlCallers(),
 		"remove the table from LocalTables, or use the context of tm.Suspend if the write should survive a rollback")
-	if xid.EnclosingSaga(ctx) != "" { // A saga's step may write to local tables, so its Run gets only the warning.
-		return nil
-	}
-	return err
 }

@@ -11,59 +11,57 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// errIrreversible is added to the error of a Run in a saga step whose rollback has missed a statement.
-var errIrreversible = fmt.Errorf("%w: the rollback has not undone a write that AT could not protect; "+
-	"undo it in the step's compensation, and do not return saga.NotDone", ErrHeuristic)
+// errIrreversible is added to the error of a Run whose rollback has missed a write.
+var errIrreversible = fmt.Errorf("%w: the rollback has not undone a local transaction that began outside of Run; "+
+	"begin it inside, or undo it in the compensation or cancel and do not return saga.NotDone", ErrHeuristic)
 
-// join runs fn as a part of the transaction that ctx carries. If that transaction is a saga, fn's writes would not
-// become branches, so fn gets a transaction of its own within the saga.
+// join runs fn as a part of the transaction that ctx carries.
 func (m *Manager) join(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
-	if xid.ActiveType(ctx) == xid.TypeAT && inflight.IsStep(ctx, xid.Active(ctx)) {
-		return m.joinInStep(ctx, opts, fn)
+	if xid.ActiveType(ctx) != xid.TypeAT && !m.Degraded() {
+		return m.runEnclosed(ctx, opts, fn)
 	}
-	if xid.ActiveType(ctx) != xid.TypeSaga || m.Degraded() {
-		return fn(ctx)
-	}
+	// A handler cannot know whether its Run will join. So if its outermost Run fails, the writes must not commit.
+	ctx, done := inflight.ScopeOf(ctx).EnterRun(ctx, opts.Name)
+	failed := true // stays if fn panics
+	defer func() { done(failed) }()
+	err := fn(ctx)
+	failed = err != nil && opts.rollsBack(err)
+	return err
+}
+
+// runEnclosed runs fn in a saga's step or a try. Writes there do not become branches, so fn gets a transaction of its own.
+func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	if deadline, ok := ctx.Deadline(); ok && opts.Timeout == 0 { // A step may take longer than the default timeout.
 		const maxTimeout = (math.MaxInt32 - 1) * time.Millisecond
 		opts.Timeout = min(max(time.Until(deadline), time.Millisecond), maxTimeout)
 	}
-	saga := xid.Active(ctx)
-	var scope *inflight.Scope
+	enclosure := xid.Enclosure{XID: xid.Active(ctx), BranchType: xid.ActiveType(ctx)}
+	var scope *inflight.Scope // of the latest attempt
+	tries := inflight.NewNestedTries(ctx)
+	cancelTries := func() {
+		if scope.RolledBack() {
+			tries.Cancel(ctx)
+		}
+	}
+	defer cancelTries()
 	err := m.launchWithRetries(ctx, opts, func(ctx context.Context) error {
+		cancelTries()
 		scope = inflight.ScopeOf(ctx)
-		return fn(xid.WithinSaga(ctx, saga))
+		return fn(tries.Bind(xid.Within(ctx, enclosure)))
 	})
-	if err != nil && scope.Irreversible() {
-		return joinErrors(nonRetryable(err), errIrreversible)
-	}
-	if errors.Is(err, ErrDeadlock) {
-		// Do not retry unasked. Even in an idempotent step, fn may consume its input, such as a request's body.
-		return fmt.Errorf("%w; a Run in a saga step holds global locks: change rows in a fixed order, set Options.Retries, "+
-			"or use the propagation tm.Supports if its writes need no rollback", err)
-	}
-	return err
-}
 
-// joinInStep runs fn in a step of a saga that has no coordinator, and whose steps have joined a surrounding transaction.
-// A separate transaction would wait for that transaction's locks. So if fn fails after a write, the surrounding
-// transaction must roll back.
-func (m *Manager) joinInStep(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
-	hasWritten := inflight.ScopeOf(ctx).WatchWork()
-	failure := errors.New("the function panicked")
-	defer func() {
-		if failure == nil || !hasWritten() {
-			return
-		}
-		cause := fmt.Errorf("a Run in a saga step failed after a write (start the saga outside of the transaction to undo only that Run): %w", failure)
-		if preventErr := m.preventCommit(ctx, cause); preventErr != nil {
-			err = errors.Join(err, preventErr)
-		}
-	}()
-	err = fn(inflight.WithStep(ctx, ""))
-	failure = nil
-	if err != nil && opts.rollsBack(err) {
-		failure = err
+	const withoutRollback = "use the propagation tm.Supports if its writes need no rollback"
+	var conflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
+	switch {
+	case err != nil && scope.Irreversible():
+		return joinErrors(nonRetryable(err), errIrreversible)
+	case errors.As(err, &conflict) && conflict.HeldBy(enclosure.XID):
+		return nonRetryable(fmt.Errorf("%w; a Run in a try waits for the try's own transaction: "+
+			"call the try before you change the row, or %s", err, withoutRollback))
+	case errors.Is(err, ErrDeadlock):
+		// Do not retry unasked. Even in an idempotent step, fn may consume its input, such as a request's body.
+		return fmt.Errorf("%w; a Run in a saga step or a try holds global locks: change rows in a fixed order, set Options.Retries, "+
+			"or %s", err, withoutRollback)
 	}
 	return err
 }

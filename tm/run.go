@@ -24,12 +24,12 @@ type Propagation uint8
 // The kinds of propagation. A Run that joins a transaction never commits it. The decision is left to the Run that began
 // the transaction, in this process or another.
 //
-// A saga cannot undo the writes of a failed function. So in a saga's step or compensation, Required, Mandatory and
-// Nested begin a transaction of their own.
+// A saga or a cancel cannot tell which writes a failed function has made. So in a saga's step or compensation, in a try,
+// and in a handler that one of them calls, Required, Mandatory and Nested begin a transaction of their own.
 const (
 	// Required joins the current transaction, or begins one if there is none. If a joined function fails, its error is
 	// only returned to its caller, which may continue. The result of the enclosing function decides the outcome, as in
-	// Seata.
+	// Seata. But if the outermost Run of a handler fails after a write, the transaction cannot commit.
 	Required Propagation = iota
 	// RequiresNew begins a new transaction even inside another one. The new transaction is decided when its function
 	// returns, independently of the enclosing transaction.

@@ -11,7 +11,7 @@ import (
 // Suspended is a global transaction that can be resumed later.
 type Suspended struct {
 	xid, branchType string
-	sagaXID         string // see xid.WithinSaga
+	enclosing       xid.Enclosure
 	tx              *Tx
 	scope           *inflight.Scope // tracks the work of the function or request handler that was suspended
 	// settlingXID is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
@@ -33,7 +33,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	s = Suspended{
 		xid:        xid.Active(ctx),
 		branchType: xid.ActiveType(ctx),
-		sagaXID:    xid.EnclosingSaga(ctx),
+		enclosing:  xid.Enclosing(ctx),
 		tx:         txFromContext(ctx),
 		scope:      inflight.ScopeOf(ctx),
 	}
@@ -41,7 +41,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 }
 
 // XID returns the ID of the suspended transaction, or "" if the context carried none.
-func (s Suspended) XID() string { return cmp.Or(s.sagaXID, s.xid) }
+func (s Suspended) XID() string { return cmp.Or(s.enclosing.XID, s.xid) }
 
 // Resume returns a context for more work inside the suspended transaction. It can be derived from any ctx, such as the
 // context of a later request. If this process began the transaction, the context ends at the transaction's timeout, as
@@ -64,5 +64,5 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 	if inflight.ScopeOf(inside) == nil {
 		inside = s.scope.Bind(inside)
 	}
-	return xid.WithinSaga(xid.WithBranchType(inside, s.branchType), s.sagaXID), cancel
+	return xid.Within(xid.WithBranchType(inside, s.branchType), s.enclosing), cancel
 }

@@ -108,9 +108,10 @@ const settlesPrefix = settlesType + " "
 // settlesType is the branch type in KeyCall for a call that is made by a confirm, a cancel or a compensation.
 const settlesType = "SETTLES"
 
-// withinSagaPrefix is a prefix in the branch type header, as in "AT <XID of a saga>". It marks a call from a Run inside
-// a step of that saga (see xid.WithinSaga). Services that do not know the prefix treat the type as AT.
-const withinSagaPrefix = xid.TypeAT + " "
+// withinPrefix is a prefix in the branch type header. It marks a call from a Run that has begun its own transaction (see
+// xid.Within): "AT <XID>" in a saga's step, and "AT <XID> <type>" in a try. Services that do not know the prefix treat
+// the type as AT.
+const withinPrefix = xid.TypeAT + " "
 
 // Pairs returns the header keys and values that pass the transaction of ctx to another service, or nil if there is
 // nothing to pass. The pairs do not ask for a receipt. For calls that have a reply, use [Send].
@@ -129,8 +130,10 @@ func handOn(ctx context.Context) {
 // service whose outcome is not tracked.
 func pairsOf(ctx context.Context) [][2]string {
 	if c, ok := From(ctx); ok {
-		if saga := xid.EnclosingSaga(ctx); saga != "" {
-			c.BranchType = withinSagaPrefix + saga
+		if e := xid.Enclosing(ctx); e.IsTry() {
+			c.BranchType = withinPrefix + e.XID + " " + e.BranchType
+		} else if e.XID != "" {
+			c.BranchType = withinPrefix + e.XID
 		}
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
 	}
@@ -317,7 +320,7 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 		return p.refuseOrIgnore(ctx, err)
 	}
 	joined := xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType)
-	return xid.WithinSaga(joined, p.xidAfter(withinSagaPrefix, r.branchTypes)), nil
+	return xid.Within(joined, p.after(withinPrefix, r.branchTypes)), nil
 }
 
 // refuseOrIgnore implements Join for a call that cannot join its transaction because of err.
@@ -331,21 +334,26 @@ func (p Policy) refuseOrIgnore(ctx context.Context, err error) (context.Context,
 // joinSettling implements Join for a call without an XID header. If a branch type names a transaction after
 // settlesPrefix, and the policy allows that transaction, the returned context works on its behalf.
 func (p Policy) joinSettling(ctx context.Context, branchTypes []string) context.Context {
-	if owner := p.xidAfter(settlesPrefix, branchTypes); owner != "" {
+	if owner := p.after(settlesPrefix, branchTypes).XID; owner != "" {
 		return xid.Settling(ctx, owner)
 	}
 	return ctx
 }
 
-// xidAfter returns the first valid and allowed XID that follows prefix in a branch type, or "".
-func (p Policy) xidAfter(prefix string, branchTypes []string) string {
+// after returns the first valid and allowed XID that follows prefix in a branch type, or the zero value. Its type is that
+// of a saga, unless the type of a try follows it.
+func (p Policy) after(prefix string, branchTypes []string) (e xid.Enclosure) {
 	for _, branchType := range branchTypes {
-		x, ok := strings.CutPrefix(branchType, prefix)
-		if ok && validateXID(x) == nil && p.admit(x) == nil {
-			return x
+		rest, ok := strings.CutPrefix(branchType, prefix)
+		e.XID, e.BranchType, _ = strings.Cut(rest, " ")
+		if ok && validateXID(e.XID) == nil && p.admit(e.XID) == nil {
+			if !e.IsTry() {
+				e.BranchType = xid.TypeSaga
+			}
+			return e
 		}
 	}
-	return ""
+	return xid.Enclosure{}
 }
 
 // transaction validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of

@@ -30,7 +30,7 @@ func TestSendNowFromARunInAStepCarriesTheSaga(t *testing.T) {
 		return err
 	})}
 	const saga, run = "127.0.0.1:8091:1", "127.0.0.1:8091:2"
-	_, err := p.SendNow(xid.WithinSaga(xid.NewContext(t.Context(), run), saga), primitive.NewMessage("news", nil))
+	_, err := p.SendNow(xid.Within(xid.NewContext(t.Context(), run), xid.Enclosure{XID: saga, BranchType: xid.TypeSaga}), primitive.NewMessage("news", nil))
 	require.NoError(t, err)
 	assert.Equal(t, saga, xid.Active(handler))
 	assert.Equal(t, xid.TypeSaga, xid.ActiveType(handler))

@@ -54,6 +54,8 @@ type Scope struct {
 	unawaited atomic.Bool
 	// irreversible is set by MarkIrreversible, and rolledBack by MarkRolledBack.
 	irreversible, rolledBack atomic.Bool
+	// changes counts the calls of NoteChange.
+	changes atomic.Int64
 	// failedCall is set by NoteFailedCall.
 	failedCall atomic.Pointer[failedCall]
 

@@ -106,9 +106,9 @@ const ContextKey = "github.com/qiao-tx/qiao/protocol/xid"
 type contextValue struct {
 	xid        string
 	branchType string
-	onBehalfOf string // the XID that was passed to Settling
-	saga       string // the XID that was passed to WithinSaga
-	inTry      bool   // set if Settling has hidden the transaction of a try
+	onBehalfOf string    // the XID that was passed to Settling
+	enclosing  Enclosure // see Within
+	inTry      bool      // set if Settling has hidden the transaction of a try
 }
 
 func withValue(ctx context.Context, c contextValue) context.Context {
@@ -129,10 +129,10 @@ func NewContext(ctx context.Context, x string) context.Context {
 }
 
 // FromContext returns the XID that ctx carries, or "" outside a global
-// transaction. Throughout a saga's step it returns the saga's XID, even inside a Run: see [Active].
+// transaction. Throughout a saga's step or a try it returns the same XID, even inside a Run: see [Active].
 func FromContext(ctx context.Context) string {
 	c := valueFrom(ctx)
-	return cmp.Or(c.saga, c.xid)
+	return cmp.Or(c.enclosing.XID, c.xid)
 }
 
 // WithBranchType returns a context for the same global transaction, whose work belongs to a branch of the given type,
@@ -171,29 +171,34 @@ func Owner(ctx context.Context) string {
 // BranchType returns the branch type that WithBranchType has set in ctx. If none is set, it returns Seata's default,
 // "AT". Outside a global transaction it returns "".
 func BranchType(ctx context.Context) string {
-	if EnclosingSaga(ctx) != "" {
-		return TypeSaga
-	}
-	return ActiveType(ctx)
+	return cmp.Or(Enclosing(ctx).BranchType, ActiveType(ctx))
 }
 
-// WithinSaga marks the transaction of ctx as one that Run has begun for a step of the given saga. [FromContext] and
-// [BranchType] then describe the saga, so that the step and its compensation see the same XID. The SDK calls
-// WithinSaga. It returns ctx if saga is empty.
-func WithinSaga(ctx context.Context, saga string) context.Context {
-	if saga == "" {
+// Enclosure is a saga's step or a try, in which Run has begun a transaction of its own.
+type Enclosure struct {
+	// XID and BranchType are those of the step or try.
+	XID, BranchType string
+}
+
+// IsTry reports whether e is a TCC try or a compensable call, whose transaction is decided after the Run.
+func (e Enclosure) IsTry() bool { return e.BranchType == TypeTCC || e.BranchType == TypeSagaAnnotation }
+
+// Within marks the transaction of ctx as one that Run has begun in e. [FromContext] and [BranchType] then describe e, so
+// that the work and its cancel or compensation see the same XID. The SDK calls Within. It returns ctx if e has no XID.
+func Within(ctx context.Context, e Enclosure) context.Context {
+	if e.XID == "" {
 		return ctx
 	}
 	c := valueFrom(ctx)
-	c.saga = saga
+	c.enclosing = e
 	return withValue(ctx, c)
 }
 
-// EnclosingSaga returns the XID that was passed to [WithinSaga], or "".
-func EnclosingSaga(ctx context.Context) string { return valueFrom(ctx).saga }
+// Enclosing returns what was passed to [Within], or the zero value.
+func Enclosing(ctx context.Context) Enclosure { return valueFrom(ctx).enclosing }
 
 // Active returns the XID of the transaction in which work with ctx registers its branches. It differs from
-// [FromContext] only inside a Run in a saga's step, where it is the XID of that Run's own transaction.
+// [FromContext] only inside a Run in a saga's step or a try, where it is the XID of that Run's own transaction.
 func Active(ctx context.Context) string { return valueFrom(ctx).xid }
 
 // ActiveType is like [BranchType], for the transaction that [Active] returns.

@@ -42,6 +42,12 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) {
 var errInSaga = errors.New("a step of a saga cannot have a branch, as nothing would confirm or undo it: " +
 	"make the call in a transaction of its own (tm.RequiresNew), and undo it in the step's compensation")
 
+var (
+	errBelowRunInTry = errors.New("this service was called by a Run in a try, so the action would be confirmed before the try: " +
+		"call the service outside of that Run, or give the Run the propagation tm.Supports")
+	errRunRolledBack = errors.New("the Run that called it has rolled back")
+)
+
 // compensatedKey is the context key that WithCompensation sets. Its value is the saga step's own context, so that a
 // later call can check whether that step has ended.
 type compensatedKey struct{}
@@ -80,6 +86,12 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 // phase one, with [Running.Run]. Inside a saga step, it registers nothing, and allows
 // only compensable calls under WithCompensation.
 func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
+	var run *inflight.NestedTries
+	if xid.Enclosing(ctx).IsTry() {
+		if ctx, run = inflight.LeaveRun(ctx); run == nil {
+			return ctx, errBelowRunInTry
+		}
+	}
 	b := rm.Branch{XID: xid.Active(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
@@ -104,6 +116,9 @@ func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.
 	}
 	if outer := phaseOneOf(ctx); outer != nil && outer.branch.XID == b.XID {
 		outer.addNested(p)
+	}
+	if run != nil {
+		run.Add(func(ctx context.Context) { _ = p.finish(ctx, errRunRolledBack) }) // It fails the scope if it cannot cancel.
 	}
 	inflight.NoteOpaqueBranch(b.XID)
 	return context.WithValue(PhaseOne(p.calls.Bind(ctx), p.branch), phaseOneKey{}, p), nil

@@ -106,6 +106,9 @@ func (p *phaseOne) finish(ctx context.Context, err error) error {
 	if err == nil {
 		err = p.reprieve(ctx)
 	}
+	if err == nil {
+		p.scope.NoteChange()
+	}
 	if err == nil || errors.Is(context.Cause(ctx), ErrRolledBack) {
 		return err
 	}

@@ -142,7 +142,11 @@ func (h *Handle[T]) try(ctx context.Context, arg T, enlist func() (context.Conte
 		}
 		return h.running.Run(ctx, func(ctx context.Context) error { return h.action.Try(ctx, arg) })
 	}
-	err := action.Track(ctx, h.action.Name, func() error { return h.tries.run(xid.Active(ctx), enlist, try) })
+	x := xid.Active(ctx)
+	if e := xid.Enclosing(ctx); e.IsTry() { // see inflight.NestedTries
+		x = e.XID
+	}
+	err := action.Track(ctx, h.action.Name, func() error { return h.tries.run(x, enlist, try) })
 	if err != nil {
 		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, err)
 	}

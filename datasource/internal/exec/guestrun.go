@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// A saga's step may begin a local transaction, and then use it inside Run. Such a Run is a guest of the transaction. The
+// A saga's step or a try may begin a local transaction, and then use it inside Run. Such a Run is a guest of the transaction. The
 // transaction usually outlasts the Run, so it cannot be its branch. Instead, it refuses to commit if a guest has written
 // to it and then rolled back.
 
@@ -19,7 +19,7 @@ var errGuestRolledBack = fmt.Errorf("%w: a Run has failed after it wrote in this
 
 // guestOf returns the scope of the Run that ctx belongs to, if that Run is a guest of t. Otherwise it returns nil.
 func (t *Tx) guestOf(ctx context.Context) *inflight.Scope {
-	if t.state.Scope().XID != "" || xid.EnclosingSaga(ctx) == "" {
+	if t.state.Scope().XID != "" || xid.Enclosing(ctx).XID == "" {
 		return nil
 	}
 	if run := inflight.ScopeOf(ctx); run.IsInitiator() && !run.Repeatable() { // The queries of a guest are not checked.

@@ -145,14 +145,17 @@ func (l *Ledger) Settle(c *Call, reply Reply) {
 	}
 }
 
-// HiddenError returns the hidden error of the first successful call that has one, or the zero value.
+// NoteHiddenError records a failure of the scope's own handler that its reply may not show.
+func (l *Ledger) NoteHiddenError(e ext.HiddenError) { l.hiddenError = e }
+
+// HiddenError returns the hidden error of the first successful call that has one, or else the scope's own, if any.
 func (l *Ledger) HiddenError() ext.HiddenError {
 	for _, c := range l.calls {
 		if c.hiddenError.Exception != "" {
 			return c.hiddenError
 		}
 	}
-	return ext.HiddenError{}
+	return l.hiddenError
 }
 
 // CallNames returns the names of the scope's calls, in the order in which the calls began.

@@ -73,6 +73,8 @@ type Ledger struct {
 	unmarkedBranches uint64
 	// calls holds the outgoing calls in the order in which they began.
 	calls []*Call
+	// hiddenError is set by NoteHiddenError.
+	hiddenError ext.HiddenError
 
 	// provisionalPaths holds the paths that the provisional receipt declared as
 	// unverified. That receipt is sent if the reply begins before the handler has
@@ -123,9 +125,8 @@ func (l *Ledger) NoteUnmarkedBranch() { l.unmarkedBranches++ }
 // HasBranches reports whether AddBranch was called.
 func (l *Ledger) HasBranches() bool { return l.branches > 0 }
 
-// CountWork returns the number of branches, plus the number of successful calls that may have registered branches.
-func (l *Ledger) CountWork() int {
-	count := int(l.branches)
+// CountWorkingCalls returns the number of successful calls that may have registered branches.
+func (l *Ledger) CountWorkingCalls() (count int) {
 	for _, c := range l.calls {
 		if c.hasWork() || len(c.receipt.Unverified) > 0 {
 			count++

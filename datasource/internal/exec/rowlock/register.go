@@ -78,6 +78,9 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 	if err == nil {
 		l.requested = nil         // the registration has ended the reservations (places in the lock queue) under its request key
 		scope.Caller.Registered() // Count the branch in the caller's receipt.
+		if scope.Caller.OwesReceipt() && !l.journal.Unchanged() {
+			scope.Caller.NoteChange()
+		}
 		l.source.Watch.Hold(scope.XID, keys.String())
 	}
 	l.noteBarging(err) // A conflict on reserved rows means that another transaction has jumped the queue.

@@ -1,0 +1,111 @@
+package qiao_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// This file tests that Run is atomic in a handler and in a try.
+
+// serve passes a request with the given headers to handler, and returns the handler's error.
+func (w *world) serve(handler work, header http.Header) (err error) {
+	request := httptest.NewRequest(http.MethodPost, "/", nil)
+	request.Header = header
+	w.q.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		err = handler(r.Context(), w.db)
+	})).ServeHTTP(httptest.NewRecorder(), request)
+	return err
+}
+
+func TestHeadersDoNotTurnRollbackOff(t *testing.T) {
+	const forged = "127.0.0.1:1:1"
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		for _, header := range []http.Header{
+			{xid.Key: {forged}, xid.KeyBranchType: {xid.TypeTCC}},
+			{xid.Key: {forged}, xid.KeyBranchType: {xid.TypeSagaAnnotation}},
+			{xid.Key: {forged}, xid.KeyBranchType: {xid.TypeSaga}},
+			{xid.KeyBranchType: {"SETTLES " + forged}},
+		} {
+			row := w.newRow(t)
+			assert.ErrorIs(t, w.serve(w.run(add(row, 10), w.remote(add(row, 1)), decline), header), errDeclined)
+			assert.Zero(t, w.balance(t, row), header)
+		}
+		row := w.newRow(t)
+		assert.Error(t, w.serve(w.run(add(row, 10)), http.Header{xid.Key: {forged}}))
+		assert.Zero(t, w.balance(t, row))
+	})
+}
+
+// The handler replies with status 200 although its Run has failed.
+func TestAFailedRunInAHandlerDoesNotCommit(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		ignore := new(outcome).absorb
+		order := func(handler work) error { return w.runToEnd(t, w.remote(handler))(t.Context(), w.db) }
+
+		assert.ErrorIs(t, order(ignore(w.run(add(row, 10), decline))), tm.ErrHiddenError)
+		assert.ErrorIs(t, order(ignore(w.run(w.remote(add(row, 10)), decline))), tm.ErrHiddenError)
+		assert.Zero(t, w.balance(t, row))
+
+		assert.NoError(t, order(sequence(w.run(add(row, 1)), ignore(w.run(add(row, 0), add(-1, 1), w.remote(nothing), decline)))), "it has changed nothing")
+		assert.NoError(t, order(w.run(ignore(w.run(add(row, 10), decline)))), "the outermost Run decides")
+		assert.Equal(t, 11, w.balance(t, row))
+	})
+}
+
+func TestARunInAHandlerThatATryCalls(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		try := func(handler work) work { return w.try(w.action(false, w.remote(handler), nothing, nothing)) }
+
+		require.ErrorIs(t, w.runToEnd(t, try(w.run(add(row, 10), decline)))(t.Context(), w.db), errDeclined)
+		assert.Zero(t, w.balance(t, row))
+
+		var outer, inRun, inCallee string
+		require.NoError(t, w.runToEnd(t, readXID(&outer), try(w.run(add(row, 10), readXID(&inRun), w.remote(readXID(&inCallee)))))(t.Context(), w.db))
+		assert.Equal(t, 10, w.balance(t, row))
+		assert.Equal(t, []string{outer, outer}, []string{inRun, inCallee}, "the cancel finds the work by this XID")
+
+		err := w.runToEnd(t, add(row, 1), w.try(w.action(false, w.run(add(row, 1)), nothing, nothing)))(t.Context(), w.db)
+		assert.ErrorContains(t, err, "call the try before you change the row")
+		assert.Equal(t, 10, w.balance(t, row))
+	})
+}
+
+// The Run commits before the outer transaction is decided, but its try must wait for that decision.
+func TestATryInARunInATry(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		phases := make(chan string, 1)
+		phase := func(name string) work {
+			return func(context.Context, outbox.Execer) error { phases <- name; return nil }
+		}
+		inner := func(ctx context.Context, db outbox.Execer) error {
+			return w.try(w.action(false, nothing, phase("confirm"), phase("cancel")))(ctx, db)
+		}
+		order := func(try, end work) error {
+			return w.runToEnd(t, w.try(w.action(false, try, nothing, nothing)), end)(t.Context(), w.db)
+		}
+		for name, call := range map[string]func(work) work{"local": func(run work) work { return run }, "remote": w.remote} {
+			require.NoError(t, order(call(w.run(inner)), nothing), name)
+			assert.Equal(t, "confirm", <-phases, name)
+			require.ErrorIs(t, order(call(w.run(inner)), decline), errDeclined, name)
+			assert.Equal(t, "cancel", <-phases, name)
+			require.NoError(t, order(call(new(outcome).absorb(w.run(inner, decline))), nothing), name)
+			assert.Equal(t, "cancel", <-phases, name)
+		}
+		assert.ErrorContains(t, order(w.run(w.remote(inner)), nothing), "outside of that Run")
+	})
+}
