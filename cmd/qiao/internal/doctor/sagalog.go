@@ -178,7 +178,7 @@ func (d *doctor) checkUnreadSignals(ctx context.Context, cfg sagalog.Config) err
 
 // checkUncoveredSignals reports sagas that were undone after they had received a signal that no undo covers.
 func (d *doctor) checkUncoveredSignals(ctx context.Context, cfg sagalog.Config) error {
-	sagas, err := listSagas(ctx, cfg, sagalog.Filter{UncoveredSignals: true})
+	sagas, err := listSagas(ctx, cfg, sagalog.Filter{UncoveredSignals: true, State: sagalog.StateUndone})
 	if err != nil || len(sagas) == 0 {
 		return err
 	}
