@@ -110,7 +110,7 @@ func TestCompensableCallsInAStep(t *testing.T) {
 	require.NoError(t, errors.Join(e.Func("s", "do", do), e.Func("s", "undo", undo)))
 	for _, text := range []string{oneStep, strings.Replace(oneStep, `"CompensateState": "U",`, "", 1)} {
 		define(t, e, text)
-		s, err = e.Start(t.Context(), "one", nil, saga.StartOptions{})
+		s, err = anyOutcome(e.Start(t.Context(), "one", nil, saga.StartOptions{}))
 		require.NoError(t, err)
 		_, err = e.Compensate(t.Context(), s.ID, nil)
 		require.NoError(t, err)

@@ -41,7 +41,7 @@ func TestApplicationsCodeThatBreaksOff(t *testing.T) {
 			define(t, e, c.machine)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			s, err := e.Start(ctx, "one", nil, saga.StartOptions{})
+			s, err := anyOutcome(e.Start(ctx, "one", nil, saga.StartOptions{}))
 			require.NoError(t, err)
 			require.NotNil(t, s)
 			assert.NotEqual(t, machine.Succeeded, s.Status)
@@ -62,7 +62,7 @@ func TestMachinesThatRunEachOther(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	s, err := e.Start(ctx, "a", nil, saga.StartOptions{})
+	s, err := anyOutcome(e.Start(ctx, "a", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	assert.Equal(t, machine.Unknown, s.Status)
 }
@@ -161,10 +161,10 @@ func TestDoubtStays(t *testing.T) {
 			require.NoError(t, e.Func("s", "do", do))
 			require.NoError(t, e.Func("s", "undo", func() { undone = true }))
 			define(t, e, fmt.Sprintf(order, c.update, c.kind, c.attempts))
-			s, err := e.Start(t.Context(), "one", nil, saga.StartOptions{})
+			s, err := anyOutcome(e.Start(t.Context(), "one", nil, saga.StartOptions{}))
 			require.NoError(t, err)
 			for range c.forwards {
-				s, err = e.Forward(t.Context(), s.ID, nil)
+				s, err = anyOutcome(e.Forward(t.Context(), s.ID, nil))
 				require.NoError(t, err)
 			}
 			assert.Equal(t, c.wantState, s.States[len(s.States)-1].Status)

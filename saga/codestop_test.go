@@ -41,7 +41,7 @@ func TestAnOrderWhoseRunStopsIsNotReportedAsDone(t *testing.T) {
 			require.NoError(t, e.Func("s", "do", func(int) error { return do() }))
 			require.NoError(t, e.Func("s", "undo", func() {}))
 			define(t, e, oneStep)
-			s, err := e.Start(t.Context(), "one", map[string]any{"x": 1}, saga.StartOptions{})
+			s, err := anyOutcome(e.Start(t.Context(), "one", map[string]any{"x": 1}, saga.StartOptions{}))
 			require.NoError(t, err)
 			return s.ID
 		},

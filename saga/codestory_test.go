@@ -133,9 +133,9 @@ func (s *codeteller) tell(t *testing.T, d *datadriven.TestData) string {
 		_, err = s.engine.Wait(ctx, s.last)
 		return fmt.Sprintf("%d\n%s", n, s.show(err))
 	case "forward":
-		_, err = s.engine.Forward(ctx, s.last, nil)
+		_, err = anyOutcome(s.engine.Forward(ctx, s.last, nil))
 	case "compensate":
-		_, err = s.engine.Compensate(ctx, s.last, nil)
+		_, err = anyOutcome(s.engine.Compensate(ctx, s.last, nil))
 	case "wait":
 		got, waitErr := s.engine.Wait(ctx, s.last)
 		if waitErr != nil {

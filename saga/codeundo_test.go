@@ -57,7 +57,7 @@ func TestAnUndoIsRepeatedWhereStepsWereUnderWay(t *testing.T) {
 			require.NoError(t, err)
 			<-began
 			<-began
-			got, err := e.Compensate(t.Context(), s.ID, nil)
+			got, err := anyOutcome(e.Compensate(t.Context(), s.ID, nil))
 			require.NoError(t, err)
 			require.Equal(t, machine.Failed, got.Compensation)
 			refuses = false
@@ -94,7 +94,7 @@ func TestAHaltedSagaThatCannotGoOnCanBeUndone(t *testing.T) {
 		_, err := flow.Run(t.Context(), e, 0, saga.StartOptions{})
 		var failed *saga.FailedError
 		require.ErrorAs(t, err, &failed)
-		_, err = e.Forward(t.Context(), failed.Saga.ID, nil)
+		_, err = anyOutcome(e.Forward(t.Context(), failed.Saga.ID, nil))
 		if flow == order {
 			require.ErrorContains(t, err, `if the function came there because "pay" had failed, the saga can only be undone`)
 		} else {

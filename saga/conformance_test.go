@@ -171,11 +171,11 @@ func runSteps(t *testing.T, e *saga.Engine, name string, steps []operation) {
 	for _, o := range steps {
 		switch o.do {
 		case "start":
-			s, err = e.Start(t.Context(), name, o.params, saga.StartOptions{})
+			s, err = anyOutcome(e.Start(t.Context(), name, o.params, saga.StartOptions{}))
 		case "forward":
-			s, err = e.Forward(t.Context(), s.ID, o.params)
+			s, err = anyOutcome(e.Forward(t.Context(), s.ID, o.params))
 		case "compensate":
-			s, err = e.Compensate(t.Context(), s.ID, o.params)
+			s, err = anyOutcome(e.Compensate(t.Context(), s.ID, o.params))
 		}
 		assert.Equal(t, o.fault, errors.Is(err, saga.ErrFault), "%v", err)
 		if !o.fault {

@@ -146,18 +146,31 @@ func (e *Engine) Register(ctx context.Context, flows ...Registrable) error {
 
 // Start starts a state machine and waits for it to end. If ctx ends first, the saga continues.
 //
-// A failed service does not make Start return an error, so check the Saga's Status. An error means that the saga did
-// not begin, that its outcome is not known yet, or that the machine has a mistake. In the last case the error is
-// ErrFault, and the Saga is returned too.
+// If the saga ends without success, Start returns it together with a *FailedError, or with ErrFault if the machine has a
+// mistake. Any other error means that the saga did not begin, or that its outcome is not known yet. Inside a global
+// transaction, the error is [ErrInTransaction].
 func (e *Engine) Start(ctx context.Context, name string, params map[string]any, o StartOptions) (*Saga, error) {
 	r, err := e.StartAsync(ctx, name, params, o)
 	if err != nil {
 		return nil, err
 	}
-	return r.Wait(ctx)
+	s, err := r.Wait(ctx)
+	if err == nil && s.Compensation != "" {
+		return s, &FailedError{Saga: s}
+	}
+	return requireSuccess(s, err)
 }
 
-// StartAsync starts a state machine, and returns as soon as the start is in the log.
+// requireSuccess adds a *FailedError to the result of an operation if its saga has not succeeded, or was undone.
+func requireSuccess(s *Saga, err error) (*Saga, error) {
+	if err == nil && (s.Status != machine.Succeeded || s.Compensation == machine.Succeeded) {
+		return s, &FailedError{Saga: s}
+	}
+	return s, err
+}
+
+// StartAsync starts a state machine, and returns as soon as the start is in the log. The Run's Wait returns the
+// ended saga whatever its outcome, so check its Status and Compensation.
 //
 // If the error wraps sagalog.ErrUnanswered, the saga may have begun, and in that case it continues. A retry is then
 // safe only with a BusinessKey. After any other error, the saga has not begun.
@@ -248,18 +261,18 @@ func (e *Engine) awaitEnd(ctx context.Context, id string) (*Saga, error) {
 
 // Forward continues a saga that has not succeeded, by running its failed state or step again. The entries of params
 // replace variables of a state machine; a saga in code takes no params. A saga that has already succeeded is returned
-// unchanged.
+// unchanged. If the saga fails again, Forward returns it together with a *FailedError.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	_, d, err := e.driver.Load(ctx, id)
 	switch {
 	case err != nil:
 		return nil, err
 	case d.Type != sagalog.Code:
-		return e.states.Forward(ctx, id, params, false /* skip */)
+		return requireSuccess(e.states.Forward(ctx, id, params, false /* skip */))
 	case len(params) > 0:
 		return nil, noParametersError(id)
 	}
-	return e.code.Forward(ctx, id)
+	return requireSuccess(e.code.Forward(ctx, id))
 }
 
 func noParametersError(id string) error {
@@ -276,7 +289,7 @@ func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[strin
 	if d.Type == sagalog.Code {
 		return nil, fmt.Errorf("saga %s: %w: a saga in code cannot skip a step", id, machine.ErrDenied)
 	}
-	return e.states.Forward(ctx, id, params, true /* skip */)
+	return requireSuccess(e.states.Forward(ctx, id, params, true /* skip */))
 }
 
 // Recover resumes, in parallel, the sagas that this node was running when it stopped, and the sagas of dead nodes. From

@@ -150,7 +150,7 @@ func TestFunctionsAsServices(t *testing.T) {
 			require.NoError(t, e.Func("s", "do", c.fn))
 			require.NoError(t, e.Func("s", "undo", func() {}))
 			define(t, e, oneStep)
-			s, err := e.Start(t.Context(), "one", map[string]any{"x": c.x}, saga.StartOptions{})
+			s, err := anyOutcome(e.Start(t.Context(), "one", map[string]any{"x": c.x}, saga.StartOptions{}))
 			require.NoError(t, err)
 			assert.Equal(t, c.y, s.Variables["y"])
 			if c.class != "" {
@@ -193,7 +193,7 @@ func TestCallsOfARunShareAKey(t *testing.T) {
 		calls = append(calls, c)
 	}))
 	define(t, e, oneStep)
-	s, err := e.Start(t.Context(), "one", nil, saga.StartOptions{})
+	s, err := anyOutcome(e.Start(t.Context(), "one", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	fail = nil
 	_, err = e.Forward(t.Context(), s.ID, nil)
@@ -356,7 +356,7 @@ func testErrorsOfTheNetwork(t *testing.T, nobody string) {
 	} {
 		define(t, e, `{"Name": "`+service+`", "StartState": "A", "Version": "1", "States": {"A": {"Type": "ServiceTask", "ServiceType": "http",
 		  "ServiceName": "`+service+`", "ServiceMethod": "x", "IsForUpdate": true}}}`)
-		s, err := e.Start(t.Context(), service, nil, saga.StartOptions{})
+		s, err := anyOutcome(e.Start(t.Context(), service, nil, saga.StartOptions{}))
 		require.NoError(t, err)
 		assert.Equal(t, want.status, s.States[0].Status, service)
 		assert.True(t, s.Failure.Matches(want.class), "%+v", s.Failure)

@@ -252,13 +252,13 @@ func (f *Flow[In, Out]) Wait(ctx context.Context, e *Engine, id string) (Out, er
 	return (&Started[Out]{ID: id, engine: e}).Wait(ctx)
 }
 
-// FailedError is the error of a saga in code that has failed, halted or been undone.
+// FailedError is the error of a saga that has failed, halted or been undone.
 type FailedError struct{ Saga *Saga }
 
 func (e *FailedError) Error() string {
 	s := e.Saga
 	text := fmt.Sprintf("saga %s of %s", s.ID, s.Machine)
-	if s.Status == machine.Unknown {
+	if s.Status == machine.Unknown && s.Compensation == "" {
 		text += " has halted"
 	} else if s.Status != machine.Succeeded {
 		text += " has failed"
@@ -269,7 +269,7 @@ func (e *FailedError) Error() string {
 	switch s.Compensation {
 	case machine.Succeeded:
 		text += "; it was undone"
-	case machine.Failed:
+	case machine.Failed, machine.Unknown:
 		text += "; " + cmp.Or(driver.NotUndone(s.States), "it could not be undone") + "; Engine.Compensate tries again"
 	}
 	return text

@@ -96,7 +96,7 @@ func TestAMachineThatNeverBeganKeepsNothingFromBeingUndone(t *testing.T) {
 		"Refund": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "refund"},
 		"Ship": {"Type": "SubStateMachine", "StateMachineName": "nobody has defined it", "Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Undo"}]},
 		"Undo": {"Type": "CompensationTrigger"}}}`)
-	s, err := e.Start(t.Context(), "order", nil, saga.StartOptions{})
+	s, err := anyOutcome(e.Start(t.Context(), "order", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	assert.Equal(t, "UN/SU", string(s.Status)+"/"+string(s.Compensation), "%s", states(s))
 	assert.Equal(t, 1, refunds)

@@ -30,7 +30,7 @@ func TestWhatAMachineInsideHasPaid(t *testing.T) {
 		define(t, e, `{"Name": "order", "StartState": "First", "States": {
 		  "First": {"Type": "SubStateMachine", "StateMachineName": "`+inside+`", "Next": "Ship"},
 		  "Ship": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "ship", "IsForUpdate": true}}}`)
-		ended, err := e.Start(t.Context(), "order", nil, saga.StartOptions{})
+		ended, err := anyOutcome(e.Start(t.Context(), "order", nil, saga.StartOptions{}))
 		require.NoError(t, err)
 		assert.Equal(t, status, ended.Status, inside)
 		undone, err := e.Compensate(t.Context(), ended.ID, nil)

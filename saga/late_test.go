@@ -149,7 +149,7 @@ func TestASagaInDoubtWithNothingToUndoIsRolledBack(t *testing.T) {
 	require.NoError(t, e.Func("s", "look", func() bool { return false }))
 	define(t, e, `{"Name": "look", "StartState": "A", "States": {
 	  "A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "look", "Status": {"#root == false": "UN"}}}}`)
-	s, err := e.Start(t.Context(), "look", nil, saga.StartOptions{})
+	s, err := anyOutcome(e.Start(t.Context(), "look", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	require.EqualValues(t, "UN", s.Status)
 	status, err := tc.orders.Rollback(t.Context(), rm.Branch{XID: s.ID, ID: protocol.WholeSaga, Type: protocol.TypeSaga})

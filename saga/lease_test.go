@@ -43,7 +43,7 @@ func TestANodeReleasesWhatItCannotRun(t *testing.T) {
 			}
 			time.Sleep(5 * nextSearch)
 			able := deploy(t, openSQLite(t, path, "c"), "step", charged{})
-			_, err := able.Forward(t.Context(), id, nil)
+			_, err := anyOutcome(able.Forward(t.Context(), id, nil))
 			require.NoError(t, err)
 			assert.Equal(t, []string{"{a 70}"}, able.refunds)
 			for _, b := range unable {

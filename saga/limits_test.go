@@ -93,7 +93,7 @@ func TestAnswersThatTheLogDoesNotTake(t *testing.T) {
 			for _, answer = range answers {
 				for kind, run := range map[string]func() string{
 					"machine": func() string {
-						s, err := e.Start(t.Context(), "order", nil, saga.StartOptions{})
+						s, err := anyOutcome(e.Start(t.Context(), "order", nil, saga.StartOptions{}))
 						require.NoError(t, err)
 						return s.ID
 					},

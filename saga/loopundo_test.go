@@ -58,7 +58,7 @@ func TestUndoingABrokenLoop(t *testing.T) {
 					  "F": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "fail", "Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "T"}]},
 					  "T": {"Type": "CompensationTrigger", "Next": "X"}, "X": {"Type": "Fail"}}}`))
 					require.NoError(t, err)
-					s, err := e.Start(t.Context(), "loop", map[string]any{"items": []string{"a", "b", "c", "d", "e", "f"}}, saga.StartOptions{})
+					s, err := anyOutcome(e.Start(t.Context(), "loop", map[string]any{"items": []string{"a", "b", "c", "d", "e", "f"}}, saga.StartOptions{}))
 					require.NoError(t, err)
 					assert.Equal(t, machine.Succeeded, s.Compensation)
 					slices.Sort(done)
@@ -121,7 +121,7 @@ func TestALoopInACircle(t *testing.T) {
 		  "T": {"Type": "CompensationTrigger", "Next": "X"}, "X": {"Type": "Fail"}}}`))
 		require.NoError(t, err)
 		params := map[string]any{"items": []string{"a", "b"}, "round": 1}
-		_, err = e.Start(t.Context(), "circle", params, saga.StartOptions{BusinessKey: "k"})
+		_, err = anyOutcome(e.Start(t.Context(), "circle", params, saga.StartOptions{BusinessKey: "k"}))
 		if at > 1 {
 			require.NoError(t, err)
 		}

@@ -64,7 +64,7 @@ func TestStatesOnAnATDatabase(t *testing.T) {
 		require.NoError(t, plain.QueryRow("SELECT balance FROM account").Scan(&n))
 		return n
 	}
-	s, err := e.Start(t.Context(), "order", nil, saga.StartOptions{})
+	s, err := anyOutcome(e.Start(t.Context(), "order", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	assert.Equal(t, machine.Succeeded, s.Compensation)
 	assert.Equal(t, 100, balance())
@@ -104,7 +104,7 @@ func TestOperatorsSeeWhereASagaStands(t *testing.T) {
 	  "Large?": {"Type": "Choice", "Choices": [{"Expression": "1 == 2", "Next": "Done"}], "Default": "Ship"},
 	  "Ship": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "ship", "Next": "Done", "Catch": [{"Exceptions": ["java.lang.Exception"], "Next": "Undo"}]},
 	  "Undo": {"Type": "CompensationTrigger", "Next": "Bad"}, "Bad": {"Type": "Fail"}, "Done": {"Type": "Succeed"}}}`)
-	_, err = e.Start(t.Context(), "sell", nil, saga.StartOptions{})
+	_, err = anyOutcome(e.Start(t.Context(), "sell", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	want := []operator.SagaState{
 		{Name: "Pay", Next: []string{"Large?"}, Undo: "Refund", Runs: 1, Standing: operator.SagaPassed},

@@ -156,7 +156,7 @@ func victim() {
 	if n == 0 {
 		_, err = e.ByBusinessKey(ctx, "one")
 		if errors.Is(err, sagalog.ErrNotFound) {
-			_, err = e.Start(ctx, "journey", map[string]any{"legs": []any{0, 1, 2}}, saga.StartOptions{BusinessKey: "one"})
+			_, err = anyOutcome(e.Start(ctx, "journey", map[string]any{"legs": []any{0, 1, 2}}, saga.StartOptions{BusinessKey: "one"}))
 		}
 		must(err)
 	}

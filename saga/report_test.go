@@ -33,7 +33,7 @@ func TestAnotherReplicaReportsAnEndAfterAnOutage(t *testing.T) {
 			notUndone := a.start(engine)
 			synctest.Wait()
 			for range 3 {
-				_, err := a.Compensate(t.Context(), notUndone, nil)
+				_, err := anyOutcome(a.Compensate(t.Context(), notUndone, nil))
 				require.NoError(t, err)
 			}
 			a.kill()

@@ -78,7 +78,7 @@ func TestAStateMachineRefusesValuesThatWouldLoseData(t *testing.T) {
 	_, err := e.Start(t.Context(), "one", map[string]any{"x": line}, saga.StartOptions{})
 	assert.ErrorContains(t, err, refusal)
 
-	ended, err := e.Start(t.Context(), "one", nil, saga.StartOptions{})
+	ended, err := anyOutcome(e.Start(t.Context(), "one", nil, saga.StartOptions{}))
 	require.NoError(t, err)
 	require.NotNil(t, ended.Failure)
 	assert.Contains(t, ended.Failure.Message, refusal)

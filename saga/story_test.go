@@ -139,13 +139,13 @@ func (s *storyteller) tell(t *testing.T, d *datadriven.TestData) string {
 	var got *saga.Saga
 	switch d.Cmd {
 	case "start":
-		got, err = s.engine.Start(ctx, d.CmdArgs[0].Key, params, saga.StartOptions{BusinessKey: key})
+		got, err = anyOutcome(s.engine.Start(ctx, d.CmdArgs[0].Key, params, saga.StartOptions{BusinessKey: key}))
 	case "forward":
-		got, err = s.engine.Forward(ctx, s.last.ID, params)
+		got, err = anyOutcome(s.engine.Forward(ctx, s.last.ID, params))
 	case "skip":
-		got, err = s.engine.SkipAndForward(ctx, s.last.ID, params)
+		got, err = anyOutcome(s.engine.SkipAndForward(ctx, s.last.ID, params))
 	case "compensate":
-		got, err = s.engine.Compensate(ctx, s.last.ID, params)
+		got, err = anyOutcome(s.engine.Compensate(ctx, s.last.ID, params))
 	case "get":
 		got, err = s.engine.Get(ctx, s.last.ID)
 	default:

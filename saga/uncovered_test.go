@@ -369,7 +369,7 @@ func TestAPaymentIsHandedBackAfterAnEarlierUndoHasFailed(t *testing.T) {
 		id := a.begin(flow, "order")
 		a.pay("order", 70, "payment")
 		elapse(3 * time.Second)
-		_, err := a.Compensate(t.Context(), id, nil)
+		_, err := anyOutcome(a.Compensate(t.Context(), id, nil))
 		require.NoError(t, err)
 		elapse(30 * time.Second)
 		assert.Equal(t, []string{"unread order 70"}, d.called())

@@ -18,7 +18,7 @@ const undoWait = 10 * time.Second
 // Compensate undoes the steps of a saga in reverse order, even if the saga has succeeded. The entries of params replace
 // variables of a state machine. A saga that is already undone is returned unchanged.
 //
-// A failed compensation does not make Compensate return an error, so check the result's Compensation field. The
+// If a compensation fails, Compensate returns the saga together with a *FailedError. The
 // compensation is retried later, so call [Engine.StopRetries] before you repair it in another way.
 //
 // Without params, Compensate also stops a saga that is running, in any process. It waits up to ten seconds, or until
@@ -27,6 +27,15 @@ const undoWait = 10 * time.Second
 //   - [ErrUndoRequested] means that the request is stored. The saga starts no further step, and will be undone.
 //   - [ErrRunning] means that this call has undone nothing, and will not cause an undo later.
 func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
+	s, err := e.compensate(ctx, id, params)
+	if err == nil && s.Compensation != "" && s.Compensation != machine.Succeeded {
+		return s, &FailedError{Saga: s}
+	}
+	return s, err
+}
+
+// compensate implements Compensate, but returns no error for a failed compensation.
+func (e *Engine) compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	log, d, err := e.driver.Load(ctx, id)
 	if err != nil {
 		return nil, err

@@ -203,7 +203,7 @@ func TestACommitDoesNotReverseARollback(t *testing.T) {
 					a := f.open("a")
 					id := a.start(engine)
 					synctest.Wait()
-					_, err := a.Compensate(t.Context(), id, nil)
+					_, err := anyOutcome(a.Compensate(t.Context(), id, nil))
 					require.NoError(t, err)
 					before := f.called()
 					status, _ := a.commit(t.Context(), id)
@@ -256,7 +256,7 @@ func TestARollbackEndsAfterForwardHasPassedAFailedCompensation(t *testing.T) {
 		a := f.open("a")
 		id := a.start("machine")
 		synctest.Wait()
-		_, err := a.Compensate(t.Context(), id, nil)
+		_, err := anyOutcome(a.Compensate(t.Context(), id, nil))
 		require.NoError(t, err)
 		clear(broken)
 		_, err = a.Forward(t.Context(), id, nil)
@@ -295,7 +295,7 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 			synctest.Wait()
 			var rows []int
 			for range 200 {
-				s, err := retries[failing](a, id)
+				s, err := anyOutcome(retries[failing](a, id))
 				require.NoError(t, err)
 				rows = append(rows, len(s.States))
 			}
@@ -334,13 +334,13 @@ func TestRetriesOfANestedMachineLeaveTenInstances(t *testing.T) {
 			`{"Name": "sale", "StartState": "Charge", "States": {
 		  "Charge": {"Type": "ServiceTask", "ServiceName": "shop", "ServiceMethod": "charge", "IsForUpdate": true, "Next": "Deliver"},
 		  "Deliver": {"Type": "SubStateMachine", "StateMachineName": "delivery"}}}`)
-		s, err := a.Start(t.Context(), "sale", nil, saga.StartOptions{})
+		s, err := anyOutcome(a.Start(t.Context(), "sale", nil, saga.StartOptions{}))
 		require.NoError(t, err)
 
 		type size struct{ instances, rows, branches int64 }
 		sizeAfter := func(retries int) (n size) {
 			for range retries {
-				retried, err := a.Forward(t.Context(), s.ID, nil)
+				retried, err := anyOutcome(a.Forward(t.Context(), s.ID, nil))
 				require.NoError(t, err)
 				require.Equal(t, machine.Unknown, retried.Status)
 			}

@@ -139,7 +139,7 @@ func (n *instance) undoneOrder(engine string, flow *textFlow) *saga.Saga {
 	t := n.d.t
 	var id string
 	if engine == "machine" {
-		s, err := n.Start(t.Context(), "order", nil, saga.StartOptions{})
+		s, err := anyOutcome(n.Start(t.Context(), "order", nil, saga.StartOptions{}))
 		require.NoError(t, err)
 		id = s.ID
 	} else {
@@ -148,7 +148,7 @@ func (n *instance) undoneOrder(engine string, flow *textFlow) *saga.Saga {
 	s, err := n.Wait(t.Context(), id)
 	require.NoError(t, err)
 	if s.Compensation == "" {
-		s, err = n.Compensate(t.Context(), id, nil)
+		s, err = anyOutcome(n.Compensate(t.Context(), id, nil))
 		require.NoError(t, err)
 	}
 	return s
@@ -246,7 +246,7 @@ func TestStopRetries(t *testing.T) {
 					require.NoError(t, err)
 					assert.False(t, stopped)
 
-					_, err = a.Compensate(t.Context(), id, nil)
+					_, err = anyOutcome(a.Compensate(t.Context(), id, nil))
 					require.NoError(t, err)
 					assert.True(t, a.summary(id).Retrying, "a failed Compensate starts the retries again")
 				})

@@ -85,7 +85,7 @@ func testMachineCarries(t *testing.T, s sagalog.Store, orders []exacttest.Order,
 		assert.Equal(t, values, anything)
 	}))
 	define(t, e, carrying)
-	ended, err := e.Start(t.Context(), "carrying", map[string]any{"orders": orders, "values": values}, saga.StartOptions{})
+	ended, err := anyOutcome(e.Start(t.Context(), "carrying", map[string]any{"orders": orders, "values": values}, saga.StartOptions{}))
 	require.NoError(t, err)
 	require.Equal(t, machine.Succeeded, ended.Compensation, "%v", ended.Failure)
 	require.True(t, undone)
@@ -150,7 +150,7 @@ func TestWhatAServiceDoesToItsArguments(t *testing.T) {
 	  "Back": {"Type": "CompensationTrigger"},
 	  "Refund": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "refund", "Input": ["$.[order]"]}}}`)
 	params := map[string]any{"order": map[string]any{"total": 10, "items": []any{"hat"}}}
-	ended, err := e.Start(t.Context(), "arguments", params, saga.StartOptions{})
+	ended, err := anyOutcome(e.Start(t.Context(), "arguments", params, saga.StartOptions{}))
 	require.NoError(t, err)
 	assert.Equal(t, machine.Succeeded, ended.Compensation)
 	assert.Equal(t, []any{int64(11), int64(11), int64(11), int64(11)}, charged)

@@ -117,7 +117,7 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 			return
 		}
 		_, err := engine.Start(t.Context(), name, nil, saga.StartOptions{})
-		require.NoError(t, err)
+		require.ErrorAs(t, err, new(*saga.FailedError))
 	}
 	// tried starts a saga, and waits until the coordinator has asked the engine to continue it, and that attempt has
 	// failed too.

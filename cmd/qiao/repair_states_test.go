@@ -176,7 +176,7 @@ func (r *repair) machine() func() string {
 	define("order", "reserve", pair("reserve", "release", "charge")+charge+pair("ship", "recall", "End"))
 	return func() string {
 		s, err := e.Start(r.Context(), "order", map[string]any{"order": "order-17"}, saga.StartOptions{})
-		require.NoError(r.T, err)
+		require.ErrorAs(r.T, err, new(*saga.FailedError))
 		return s.ID
 	}
 }

@@ -125,17 +125,14 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	if s == nil {
 		return err
 	}
-	return errors.Join(f.printSaga(cmd.OutOrStdout(), s), f.writeSVG(s, machines), err, sagaFailureError(s, err))
+	return errors.Join(f.printSaga(cmd.OutOrStdout(), s), f.writeSVG(s, machines), sagaFailureError(s, err))
 }
 
-// sagaFailureError returns an error if the saga failed or was compensated, so that the command exits with a failure code. If
-// err is not nil, it returns nil, because the caller already reports err.
+// sagaFailureError shortens the error of a saga that failed or was compensated, because the command has already printed the
+// details.
 func sagaFailureError(s *saga.Saga, err error) error {
-	if err != nil {
-		return nil
-	}
-	if s.Status == machine.Succeeded && s.Compensation == "" {
-		return nil
+	if !errors.As(err, new(*saga.FailedError)) {
+		return err
 	}
 	status := string(s.Status)
 	if s.Compensation != "" {

@@ -123,7 +123,7 @@ func TestASagaHasItsKeyAndItsFailingStep(t *testing.T) {
 	_, err = engine.Define(t.Context(), []byte(trip))
 	require.NoError(t, err)
 	_, err = engine.Start(t.Context(), "trip", nil, saga.StartOptions{BusinessKey: "trip-1"})
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*saga.FailedError))
 	require.Regexp(t, `key +trip-1\ncause +Flight: no seat\n`, h.run("tx", "show", "trip-1"))
 
 	code, long := a.journey(), strings.Repeat("j", 300) // the saga log sets the maximum length of a key

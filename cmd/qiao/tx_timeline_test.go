@@ -45,7 +45,7 @@ func TestAFinishedSagaShowsItsCompensations(t *testing.T) {
 	_, err = code.Start(t.Context(), engine, "", saga.StartOptions{BusinessKey: "code"})
 	require.NoError(t, err)
 	_, err = engine.Start(t.Context(), "trip", nil, saga.StartOptions{BusinessKey: "machine"})
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*saga.FailedError))
 	for _, key := range []string{"code", "machine"} {
 		eventuallyPrints(t, "RollbackRetrying", "tx", "show", key, "--server", h.server.address)
 	}

@@ -52,11 +52,14 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 		return completion{Result: result}
 	}
 	i := x.Instance
-	// A fault of the nested machine becomes the state's error only if the state has
-	// a Catch for it. In all other cases, the state gets the nested instance's
-	// status, and its variables as the output.
-	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {
-		return completion{Result: machine.Result{Row: c.Row, Failure: f}}
+	// A fault of the nested machine becomes the state's error, which stops the outer machine unless it has a Catch. In
+	// all other cases, the state gets the nested instance's status, and its variables as the output.
+	if f := i.Failure; f != nil && f.IsFault() {
+		result := machine.Result{Row: c.Row, Failure: f}
+		if x.HasChanged() || childStatus(i, c.Mode) != machine.Failed {
+			result.Status = machine.Unknown
+		}
+		return completion{Result: result}
 	}
 
 	status := childStatus(i, c.Mode)

@@ -116,8 +116,8 @@ func (a *api) refundOrder(r *http.Request) (any, error) {
 	}
 	_, err = a.engine.Compensate(r.Context(), s.ID, nil)
 	// ErrUndoRequested means that the request is stored, and that the saga will be
-	// undone later.
-	if err != nil && !errors.Is(err, saga.ErrUndoRequested) {
+	// undone later. After a FailedError, the failed compensation is retried.
+	if err != nil && !errors.Is(err, saga.ErrUndoRequested) && !errors.As(err, new(*saga.FailedError)) {
 		return nil, err
 	}
 	return a.status(r.Context(), r.PathValue("id"))

@@ -106,9 +106,9 @@ func testSharedLog(t *testing.T, peer *javapeer.Peer, parser string) {
 		"CancelHotel SU", "= UN SU"}, runsOf(s))
 
 	one, err := e.Start(t.Context(), "travel", map[string]any{"flightRefuses": "true", "n": 1 << 40, "f": 1.5, "list": []any{1, "x"}}, saga.StartOptions{})
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*saga.FailedError))
 	two, err := e.Start(t.Context(), "travel", map[string]any{"carRefuses": "true", "cancelRefuses": "true"}, saga.StartOptions{})
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*saga.FailedError))
 	long := startLong(t, e, db, parser)
 	assert.Equal(t, runsOf(long), java("show " + long.ID)[long.ID], "an engine of Java reads the saga all the same")
 
@@ -140,7 +140,7 @@ func startLong(t *testing.T, e *saga.Engine, db *sql.DB, parser string) *saga.Sa
 	}
 	params["long"] = strings.Repeat("x", room)
 	long, err := e.Start(t.Context(), "travel", params, saga.StartOptions{})
-	require.NoError(t, err)
+	require.ErrorAs(t, err, new(*saga.FailedError))
 	var ends string
 	require.NoError(t, db.QueryRowContext(t.Context(), "SELECT end_params FROM seata_state_machine_inst WHERE id = ?", long.ID).Scan(&ends))
 	require.Less(t, len(ends), 100, "they are elsewhere")

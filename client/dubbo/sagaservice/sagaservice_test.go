@@ -216,7 +216,7 @@ func TestMachines(t *testing.T) {
 			assert.NotEmpty(t, seen[0].key)
 
 			s, err = e.Start(t.Context(), "order", map[string]any{"item": "hat", "money": 500}, saga.StartOptions{})
-			require.NoError(t, err)
+			require.ErrorAs(t, err, new(*saga.FailedError))
 			assert.Equal(t, "UN SU", string(s.Status)+" "+string(s.Compensation), "%+v", s.Failure)
 			require.NotNil(t, s.Failure)
 			assert.Equal(t, "com.example.NoMoney", s.Failure.Class)

@@ -135,6 +135,9 @@ func (w *world) compensate(o *order) {
 	reversals := o.reversals
 	w.request(o, "Compensate", func(ctx context.Context, p *process) error {
 		_, err := p.engine.Compensate(ctx, id, nil)
+		if errors.As(err, new(*saga.FailedError)) { // The undo has begun, and is retried.
+			return nil
+		}
 		return err
 	}, func(err error) {
 		if (err == nil || errors.Is(err, saga.ErrUndoRequested)) && o.reversals == reversals {

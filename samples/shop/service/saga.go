@@ -70,26 +70,24 @@ func (s *orderSaga) place(ctx context.Context, o Order) error {
 	switch {
 	case errors.Is(err, sagalog.ErrExists):
 		return fmt.Errorf("order %d was placed before: %w", o.Number, err)
+	case errors.As(err, new(*saga.FailedError)):
+		return errorForCustomer(finished)
 	case err != nil:
 		return fmt.Errorf("%w: %w", errSagaUnfinished, err)
 	}
-	return errorForCustomer(finished)
+	return nil
 }
 
-// errorForCustomer converts the final state of a saga to the error for the customer.
-// It returns nil if the order was placed. s.Status is the outcome of the saga's
+// errorForCustomer converts the final state of a failed saga to the error for the
+// customer. s.Status is the outcome of the saga's
 // steps. s.Compensation is the outcome of undoing them, and is empty if nothing had
 // to be undone.
 func errorForCustomer(s *saga.Saga) error {
-	compensated := s.Compensation != ""
-	if s.Status == machine.Succeeded && !compensated {
-		return nil
-	}
 	reason := failureReason(s)
 	switch {
 	case s.Compensation == machine.Succeeded:
 		return reason
-	case compensated:
+	case s.Compensation != "":
 		// The compensation has begun, and the coordinator will have it completed.
 		return fmt.Errorf("the order is being undone: %w", reason)
 	case s.Status == machine.Failed:

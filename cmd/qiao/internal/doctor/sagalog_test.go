@@ -59,7 +59,7 @@ func TestRetriesAfterASuccessAreNoUnreportedEnd(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.releaseFails.Store(true)
 		_, err := r.engine.Compensate(t.Context(), r.ids[0], nil)
-		require.NoError(t, err)
+		require.ErrorAs(t, err, new(*saga.FailedError))
 		r.stop()
 		time.Sleep(6 * time.Minute)
 		requireOne(t, `^note: sagas that are half undone: 1, .*; due for a retry that no replica has made .*: 1$`, check(t, s, dsn, "saga log"))

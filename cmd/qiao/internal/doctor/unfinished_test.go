@@ -185,13 +185,16 @@ func TestAFailedCompensationAfterASuccess(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.releaseFails.Store(true)
 		_, err := r.engine.Compensate(t.Context(), id, nil)
-		require.NoError(t, err)
+		require.ErrorAs(t, err, new(*saga.FailedError))
 		time.Sleep(10 * time.Minute)
 		synctest.Wait() // a retry may be due right now, and the saga counts as running until the retry has failed
 		requireOne(t, `^note: sagas that are half undone: 1, such as `+id+`; being retried by the engines: 1$`, check(t, s, dsn, "saga log"))
 
 		r.releaseFails.Store(false)
 		time.Sleep(time.Minute)
+		require.Contains(t, check(t, s, dsn, "saga log"), "note: undone sagas with signals that no undo covers: 1, such as "+id+" with the signal paid")
+		_, err = r.engine.Settle(t.Context(), id)
+		require.NoError(t, err)
 		requireOne(t, `^ok`, check(t, s, dsn, "saga log"))
 	})
 }
