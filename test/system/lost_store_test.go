@@ -19,6 +19,7 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -38,6 +39,7 @@ type forgetfulBank struct {
 	stop         func()
 	q            *qiao.App
 	own, called  *sql.DB
+	without      client.Safeguard
 	calledURL    string
 }
 
@@ -64,7 +66,7 @@ func openForgetfulBank(t *testing.T) *forgetfulBank {
 }
 
 func (b *forgetfulBank) openService(name, accounts string) (*qiao.App, *sql.DB) {
-	q, err := qiao.ConnectWith(b.t.Context(), qiao.Config{Addresses: []string{b.address}, ApplicationID: name})
+	q, err := qiao.ConnectWith(b.t.Context(), qiao.Config{Addresses: []string{b.address}, ApplicationID: name, Without: b.without})
 	require.NoError(b.t, err)
 	b.t.Cleanup(func() { assert.NoError(b.t, q.Close(context.Background())) })
 	db, err := q.OpenDB(b.t.Context(), "sqlite", testenv.SQLite(b.t))
@@ -230,6 +232,20 @@ func TestRunNoticesTheLostBranchOfAFailedCall(t *testing.T) {
 	})
 	assert.ErrorIs(t, err, errDeclined)
 	assert.ErrorIs(t, err, qiao.ErrHeuristic)
+}
+
+func TestAnUncheckedCommitReportsALostBranch(t *testing.T) {
+	b := openForgetfulBank(t)
+	b.without = client.CheckedCommits
+	b.q, b.own = b.openService("unchecked", "('ann', 100)")
+	err := b.q.Run(t.Context(), "transfer", func(ctx context.Context) error {
+		older := b.snapshot()
+		b.debit(ctx, "ann")
+		b.restartOn(older)
+		return nil
+	})
+	assert.ErrorIs(t, err, qiao.ErrHeuristic)
+	assert.ErrorContains(t, err, "it has committed")
 }
 
 func TestARollbackAfterARestartIsClean(t *testing.T) {
