@@ -4,11 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"log/slog"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/sqlerr"
-	"github.com/qiao-tx/qiao/protocol"
 )
 
 // mysqlNotSupported is the error number that a Galera node returns for XA START.
@@ -45,18 +43,19 @@ func checkGalera(ctx context.Context, s querier) error {
 	return nil
 }
 
-// warnOfSeveralPrimaries logs a warning if the server belongs to a MySQL replication group in multi-primary mode. In
-// that mode a member aborts a branch when another member changes one of its rows. MySQL does not always report this to
-// the session, whose next statement then runs in autocommit mode.
-func (r *Resource) warnOfSeveralPrimaries(ctx context.Context, log *slog.Logger) error {
-	var multiPrimary bool
-	err := r.pool.QueryRowContext(ctx, "SELECT @@group_replication_group_name <> '' AND NOT @@group_replication_single_primary_mode").Scan(&multiPrimary)
+var errSeveralPrimaries = fmt.Errorf("%w: the server is in a multi-primary replication group, where a branch can commit by itself; "+
+	"use the mode AT, without AlsoXA, or run SELECT group_replication_switch_to_single_primary_mode()", ErrNotSupported)
+
+// checkSinglePrimary returns errSeveralPrimaries if the server belongs to a MySQL replication group in multi-primary mode.
+// In that mode a member aborts a branch when another member changes one of its rows. MySQL does not always report this
+// to the session, whose next statement then runs in autocommit mode, beyond the reach of a rollback.
+func checkSinglePrimary(ctx context.Context, s querier) error {
+	rows, err := s.query(ctx, "SELECT @@group_replication_group_name <> '' AND NOT @@group_replication_single_primary_mode")
 	if sqlerr.Transient(err) {
 		return fmt.Errorf("ask whether the server is in a replication group: %w", err)
 	}
-	if err == nil && multiPrimary { // servers without group replication lack these variables
-		log.WarnContext(ctx, "XA is not atomic in a replication group whose members change the same rows: use the mode AT, or send all writes to one member",
-			"resource", protocol.HideCredentials(r.ID()))
+	if err == nil && len(rows) > 0 && text(rows[0][0]) == "1" { // servers without group replication lack these variables
+		return errSeveralPrimaries
 	}
 	return nil
 }

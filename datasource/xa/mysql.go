@@ -84,6 +84,9 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	if _, err := d.listPrepared(ctx, s); err != nil { // Check that the user may run XA RECOVER.
 		return fmt.Errorf("%w: XA RECOVER: %w; grant the user XA_RECOVER_ADMIN", ErrNotSupported, err)
 	}
+	if err := checkSinglePrimary(ctx, s); err != nil {
+		return err
+	}
 	return checkGalera(ctx, s)
 }
 

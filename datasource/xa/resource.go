@@ -50,7 +50,7 @@ type Resource struct {
 	// failoverWatcher watches the database for failovers.
 	failoverWatcher *failover.Watcher
 	closed          atomic.Bool
-	// refusal, if set, is the error with which every branch fails. It is set behind a sharding proxy and on Galera.
+	// refusal, if set, is the error with which every branch fails. It is set behind a sharding proxy and on several primaries.
 	refusal error
 	// useScripts is true if several statements can be sent in one query: the driver supports it, and no proxy interferes.
 	useScripts bool
@@ -144,7 +144,8 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 // initialize does the part of Open that needs the database: it checks the server and starts watching for failovers.
 func (r *Resource) initialize(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
-	if errors.Is(err, errGalera) && r.cfg.BesideAT { // AT works on Galera, so only the XA branches are refused.
+	severalWriters := errors.Is(err, errGalera) || errors.Is(err, errSeveralPrimaries)
+	if severalWriters && r.cfg.BesideAT { // AT works there, so only the XA branches are refused.
 		r.refusal = err
 		warnings.WarnContext(ctx, "local transactions under XA will be refused",
 			"resource", protocol.HideCredentials(r.ID()), "err", r.refusal)
@@ -155,11 +156,6 @@ func (r *Resource) initialize(ctx context.Context, warnings *slog.Logger) error 
 	}
 	if r.refusal != nil {
 		return nil
-	}
-	if r.cfg.Dialect == schema.MySQL {
-		if err := r.warnOfSeveralPrimaries(ctx, warnings); err != nil {
-			return err
-		}
 	}
 	r.pool.ReadServerLimit(ctx)
 	r.failoverWatcher.Start(ctx, failover.Config{Pool: r.pool.DB, Dialect: r.cfg.Dialect, ResourceID: r.ID(), Log: warnings})

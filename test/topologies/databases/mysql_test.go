@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -16,10 +15,11 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
-	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -52,13 +52,15 @@ func TestAReplicationGroupWithTwoWriters(t *testing.T) {
 	c := cluster{testenv.MySQLGroup(t, 2, true), "?group_replication_consistency=%27BEFORE%27"}
 	c.test(t)
 	t.Run("a failed certification is retried under AT", func(t *testing.T) {
-		require.NotErrorIs(t, c.failedCertification(t, datasource.AT), datasource.ErrOutcomeUnknown)
+		require.NotErrorIs(t, c.failedCertification(t), datasource.ErrOutcomeUnknown)
 	})
-	t.Run("a failed certification is retried under XA", func(t *testing.T) { _ = c.failedCertification(t, datasource.XA) })
-	t.Run("XA is warned of", func(t *testing.T) {
-		var log syncbuf.Buffer
-		c.empty(t).open("east", datasource.Config{DSN: c.dsns[0], Mode: datasource.XA, Log: slog.New(slog.NewTextHandler(&log, nil))})
-		require.Contains(t, log.String(), "XA is not atomic")
+	t.Run("XA is refused", func(t *testing.T) {
+		q, err := qiao.ConnectWith(t.Context(), qiao.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "east"})
+		require.NoError(t, err)
+		defer q.Close(t.Context())
+		_, err = q.OpenDBWith(t.Context(), qiao.DBConfig{Driver: "mysql", DSN: c.dsns[0], Mode: datasource.XA})
+		require.ErrorIs(t, err, datasource.ErrNotSupported)
+		require.ErrorContains(t, err, "multi-primary")
 	})
 }
 
@@ -125,8 +127,8 @@ func (c cluster) conflicts(t *testing.T) {
 
 // loseOnce debits account 0 in a global transaction with retries. In the first attempt, conflict runs between the
 // debit and its COMMIT, and must credit the account with 100. loseOnce returns the error of that attempt.
-func (c cluster) loseOnce(b *bank, mode datasource.Mode, conflict func(context.Context, *sql.Tx) error) (lost error) {
-	s := b.open("east", datasource.Config{DSN: c.dsns[0], Mode: mode})
+func (c cluster) loseOnce(b *bank, conflict func(context.Context, *sql.Tx) error) (lost error) {
+	s := b.open("east", datasource.Config{DSN: c.dsns[0]})
 	debit := func(ctx context.Context) error {
 		tx, err := s.db.BeginTx(ctx, nil)
 		require.NoError(b.t, err)
@@ -166,7 +168,7 @@ func (c cluster) awaitBalance(b *bank, want int) {
 // its own transaction.
 func (c cluster) abortedByApplier(t *testing.T, statement string) {
 	b := c.empty(t)
-	_ = c.loseOnce(b, datasource.AT, func(ctx context.Context, tx *sql.Tx) error {
+	_ = c.loseOnce(b, func(ctx context.Context, tx *sql.Tx) error {
 		b.exec(b.plain(c.dsns[1]), "UPDATE account SET balance = balance + 100 WHERE id = 0")
 		c.awaitBalance(b, openingBalance+100)
 		if statement == "" {
@@ -179,7 +181,7 @@ func (c cluster) abortedByApplier(t *testing.T, statement string) {
 
 // failedCertification blocks the first member's applier, so that the member learns of a conflict only from the group's
 // certification.
-func (c cluster) failedCertification(t *testing.T, mode datasource.Mode) error {
+func (c cluster) failedCertification(t *testing.T) error {
 	b := c.empty(t)
 	near := b.plain(c.dsns[0])
 	far := b.plain(c.dsns[1])
@@ -192,7 +194,7 @@ func (c cluster) failedCertification(t *testing.T, mode datasource.Mode) error {
 		return n
 	}
 	before := conflicts()
-	lost := c.loseOnce(b, mode, func(context.Context, *sql.Tx) error {
+	lost := c.loseOnce(b, func(context.Context, *sql.Tx) error {
 		_, err := lock.ExecContext(t.Context(), "LOCK TABLES entry WRITE")
 		require.NoError(t, err)
 		tx, err := far.Begin()
