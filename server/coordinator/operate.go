@@ -59,6 +59,7 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 		var businessKey string
 		e.Record = func(d txn.Deed) []storage.Note {
 			businessKey = d.State.Global.BusinessKey()
+			c.rollbacks.addIfRestored(x, d.State.Global.Labels)
 			return append([]storage.Note{auditRecord(x, &a, from, d)}, outdated...)
 		}
 		began := c.nowMillis()

@@ -16,10 +16,10 @@ import (
 // The initiator asks only after an operator has rolled back the branches that the backup had.
 func TestTheRollbackOfARestoredTransactionSaysSo(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		x := b.begin(time.Minute)
-		b.register(x, protocol.TypeAT, "db", "t:7")
-		restored := txn.Restored(b.load(x), time.Now())
-		require.NoError(t, b.store.apply(&storage.Batch{XID: x, Revision: restored.Revision, Global: &restored.Global}))
+		const x = "10.0.0.1:8091:7"
+		restored := txn.Restored(storage.State{Revision: 1, Global: storage.Global{ID: 7, Status: protocol.StatusBegin, TimeoutMillis: 60_000}}, time.Now())
+		branch := storage.Branch{ID: 8, Type: protocol.TypeAT, Status: protocol.BranchRegistered, ResourceID: "db", ClientID: ours.ClientID}
+		require.NoError(t, b.store.apply(&storage.Batch{XID: x, Global: &restored.Global, Add: []storage.Branch{branch}}))
 		b.rms.answerWith((*receivedRequest).done)
 		require.NoError(t, b.operate(x, operator.Action{Kind: operator.Resume}))
 		require.Equal(t, protocol.StatusRollbacked, b.status(x))

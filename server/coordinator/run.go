@@ -382,9 +382,6 @@ func (l *lane) runEffects() {
 	}
 
 	for _, pending := range f.effects {
-		if _, byOperator := pending.call.event.(txn.Operate); byOperator {
-			l.c.rollbacks.addIfRestored(l.xid, l.run.state.Global.Labels)
-		}
 		replied := false
 		for _, e := range pending.effects {
 			switch e := e.(type) {
