@@ -25,6 +25,7 @@ import (
 	"github.com/qiao-tx/qiao/client/rocketmq"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -170,6 +171,13 @@ func TestMessagesOnARealBroker(t *testing.T) {
 		return errors.Join(err, errStop)
 	}), errStop)
 
+	// A fenced try hides its transaction from its function.
+	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "cancelled try", Timeout: waitTimeout}, func(ctx context.Context) error {
+		_, err := living.Send(xid.Settling(xid.WithBranchType(ctx, xid.TypeTCC), xid.FromContext(ctx)), message("never"))
+		require.NoError(t, err)
+		return errStop
+	}), errStop)
+
 	// The sender dies before the decision. Another process of the same service must carry the decision out.
 	var open string
 	otel.SetTextMapPropagator(propagation.TraceContext{})
@@ -214,6 +222,29 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	assert.Equal(t, "asked for", string(next(t, got).Body))
 	living.awaitAnswer(t, tx.XID(), "answer=commit")
 	checkLostMessages(t, living, got)
+	checkJavaGetsNoDecision(t, coordinator.Address(), living, got)
+}
+
+// checkJavaGetsNoDecision stands in for a Java process of the service, which reports success without telling the broker.
+// The decision must wait for a Go process.
+func checkJavaGetsNoDecision(t *testing.T, coordinator string, sender *service, got <-chan *primitive.MessageExt) {
+	java, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{coordinator}, ApplicationID: "orders"})
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, java.Close(t.Context())) }()
+	swallow := func(context.Context, any) error {
+		t.Error("the Java process has got a Go process's branch")
+		return nil
+	}
+	_, err = tcc.Register(t.Context(), java.RM(), tcc.Action[any]{Name: "tccRocketMQ", Try: swallow, Confirm: swallow, Cancel: swallow})
+	require.NoError(t, err)
+
+	require.NoError(t, java.TM().Run(t.Context(), tm.Options{Name: "beside Java", Timeout: waitTimeout}, func(ctx context.Context) error {
+		_, err := sender.Send(ctx, message("beside Java"))
+		sender.end(t)
+		return err
+	}))
+	newService(t, coordinator)
+	assert.ElementsMatch(t, []string{"beside Java", "outside"}, []string{string(next(t, got).Body), string(next(t, got).Body)})
 }
 
 // checkLostMessages checks that a commit fails if the broker's log has another message, or no message, at the offset.

@@ -22,8 +22,8 @@
 // Java class TCCRocketMQ. The coordinator keeps the branch until the broker has acknowledged the decision. So the
 // decision survives a crash of the sender, and any pause of the broker or the coordinator.
 //
-// This package also carries out the decisions for messages of Java processes. docs/rocketmq.md explains why Java must
-// not do the same for messages of Go processes.
+// This package also carries out the decisions for messages of Java processes. Its own branches have another resource
+// name, so that no Java process gets their decisions.
 //
 // # Why a message can arrive twice
 //

@@ -35,6 +35,10 @@ import (
 // DefaultResource is the default of Config.Resource. Java Seata uses the same resource name for its message branches.
 const DefaultResource = "tccRocketMQ"
 
+// goResource replaces DefaultResource for the branches that Send registers. A Java process must not get their decisions:
+// unless it has sent to the topic itself, it reports success without telling the broker.
+const goResource = "qiaoRocketMQ"
+
 // branchKey is the message property that holds the branch ID. Java Seata also sets it, in addition to TX_XID.
 const branchKey = "TX_BRANCHID"
 
@@ -51,10 +55,11 @@ type Config struct {
 	// RocketMQ's client, which sends the messages, then uses TLS too, but does not verify certificates. It also enables
 	// TLS for all other producers and consumers in the process.
 	TLS *tls.Config
-	// Resource is the resource name of the branches that Send registers. Default DefaultResource.
+	// Resource is the resource name of the branches that Send registers. With the default, DefaultResource, the Producer
+	// carries out the decisions for Java's branches of that name, and registers its own as "qiaoRocketMQ".
 	//
 	// If a process has several Producers, each needs a different name, and all processes of the service must use the
-	// same names. Do not use the default if Java processes of the same application also have producers.
+	// same names.
 	Resource string
 	// Options are additional options for RocketMQ's client, such as producer.WithNamespace.
 	Options []producer.Option
@@ -97,8 +102,20 @@ func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, 
 		return nil, fmt.Errorf("rocketmq.NewProducer: %w", err)
 	}
 	var err error
-	p.action, err = tcc.Register(ctx, c.RM(), tcc.Action[halfMessage]{
-		Name: cfg.Resource, Try: p.sendHalfMessage,
+	p.action, err = p.register(ctx, c, cfg.Resource)
+	if err == nil && cfg.Resource == DefaultResource {
+		p.action, err = p.register(ctx, c, goResource)
+	}
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+// register registers the TCC action for half messages under a resource name.
+func (p *Producer) register(ctx context.Context, c *client.Client, resource string) (*tcc.Handle[halfMessage], error) {
+	return tcc.Register(ctx, c.RM(), tcc.Action[halfMessage]{
+		Name: resource, Try: p.sendHalfMessage,
 		Confirm: func(ctx context.Context, h halfMessage) error {
 			return p.endHalfMessage(ctx, h, primitive.TransactionCommitType)
 		},
@@ -106,10 +123,6 @@ func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, 
 			return p.endHalfMessage(ctx, h, primitive.TransactionRollbackType)
 		},
 	})
-	if err != nil {
-		return nil, errors.Join(err, p.Close())
-	}
-	return p, nil
 }
 
 // start creates and starts sender and checker.
@@ -172,6 +185,9 @@ func (p *Producer) Close() error {
 // Send sends a message. Inside a global transaction, consumers see the message only after the transaction commits.
 // Outside of a transaction, they see it at once. If Send returns an error, the transaction must roll back.
 func (p *Producer) Send(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
+	if xid.FromContext(ctx) == "" && xid.InTry(ctx) { // A fence hides the transaction, which may still roll back.
+		ctx = xid.WithBranchType(xid.NewContext(ctx, xid.Owner(ctx)), xid.TypeTCC)
+	}
 	if xid.FromContext(ctx) == "" {
 		return p.SendNow(ctx, m)
 	}
@@ -341,8 +357,8 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 		answer = primitive.CommitMessageState
 		answerText = "commit"
 	case protocol.StatusFinished:
-		p.cfg.Logger.Warn("a broker asks about a message whose transaction the coordinator has forgotten, and will discard it; "+
-			"if the transaction committed, check that the message was consumed", "xid", globalXID, "topic", m.Topic, "id", m.MsgId)
+		p.cfg.Logger.Error("a broker asks about a message whose transaction the coordinator has forgotten, and will move it to the topic "+
+			"TRANS_CHECK_MAX_TIME_TOPIC; if `qiao tx show` says that the transaction committed, send it again", "xid", globalXID, "topic", m.Topic, "id", m.MsgId)
 	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusRollbacked,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying, protocol.StatusTimeoutRollbacked:
 		answer = primitive.RollbackMessageState
