@@ -347,8 +347,8 @@ func TestRunInAStepUnderXA(t *testing.T) {
 	row := w.newRow(t)
 	require.NoError(t, w.inStep(t, sequence(w.run(w.localTx(add(row, 1), add(row, 1))), add(row, 1))))
 	require.ErrorIs(t, w.inStep(t, w.run(add(row, 10), decline)), errDeclined)
-	require.ErrorContains(t, w.inStep(t, w.run(add(row, 10), add(row, 10))), "change a row in one local transaction only")
-	assert.Equal(t, 3, w.balance(t, row))
+	require.NoError(t, w.inStep(t, w.run(add(row, 10), add(row, 10))))
+	assert.Equal(t, 23, w.balance(t, row))
 }
 
 func TestStepsOnNativePgx(t *testing.T) {

@@ -146,7 +146,8 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.En
 		case err != nil:
 			return err
 		case !taken && xid.Active(ctx) == outer:
-			return nil // The enclosing transaction continues.
+			stored, err = entry.OwnResult(ctx)
+			return err // Without a result, the enclosing transaction continues too.
 		case !taken:
 			return errKeyTaken
 		}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/datasource/xa"
 	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
@@ -135,8 +134,7 @@ func TestOnceNeverReturnsAnUndecidedResult(t *testing.T) {
 	})
 }
 
-// An XA branch cannot see the rows of earlier branches, so the second call cannot get the first one's result.
-func TestOnceUnderXARefusesAKeyThatItsTransactionHasUsed(t *testing.T) {
+func TestOnceUnderXAReturnsAResultOfItsOwnTransaction(t *testing.T) {
 	s := startOrders(t, servertest.Start(t), qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
 	err := s.Run(t.Context(), "checkout", func(ctx context.Context) error {
 		_, err := s.once.Run(ctx, "order-1", s.insert)
@@ -144,8 +142,8 @@ func TestOnceUnderXARefusesAKeyThatItsTransactionHasUsed(t *testing.T) {
 		_, err = s.once.Run(ctx, "order-1", s.insert)
 		return err
 	})
-	assert.ErrorIs(t, err, xa.ErrSelfDeadlock)
-	assert.Zero(t, countOrders(t, s.db))
+	require.NoError(t, err)
+	assert.Equal(t, 1, countOrders(t, s.db))
 }
 
 func TestOnceFreesItsKeyEvenIfTheCallerIgnoresTheError(t *testing.T) {

@@ -174,7 +174,7 @@ type Config struct {
 	// prepare transactions, or Open fails.
 	AlsoXA bool
 
-	// BranchTimeout (XA, or AlsoXA) limits the time from the start of a local transaction until it is prepared. A
+	// BranchTimeout (XA, or AlsoXA) limits the time from the start of a local transaction until its commit. A
 	// slower transaction is rolled back. The coordinator relies on this limit, so keep it at or below the coordinator's
 	// xa-not-found-grace. The default is 60 s, like Java's client.rm.xaBranchExecutionTimeout.
 	BranchTimeout time.Duration

@@ -139,8 +139,12 @@ func (in *Incoming) Provisional() string {
 	}
 	in.Unwatch() // From now on, the caller may stop reading without having given up.
 	in.scope.MarkUnawaited()
-	if !in.wantsReceipt {
+	err := in.scope.PrepareForReply(context.Background())
+	switch {
+	case !in.wantsReceipt:
 		return ""
+	case err != nil:
+		return failedReceipt(in.call.XID)
 	}
 	return in.scope.Reply(in.scope.Provisional())
 }

@@ -291,7 +291,7 @@ func TestARepeatedCallThatOnlyReadsCommits(t *testing.T) {
 
 func TestAFailedCallIsAnOrphanOnlyIfItsXABranchWrote(t *testing.T) {
 	for statement, hazard := range map[string]string{
-		"SELECT id FROM entry": "", "SELECT id FROM entry FOR UPDATE": "", "INSERT INTO entry VALUES (7)": "orphan-branch",
+		"SELECT id FROM entry": "", "SELECT id FROM entry FOR UPDATE": "", "INSERT INTO entry (id) VALUES (7)": "orphan-branch",
 	} {
 		l := openLedger(t, "XA", false)
 		call := put(ours, listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {

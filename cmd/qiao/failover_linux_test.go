@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -89,8 +90,10 @@ func (s *seller) sell(key string) (commit func()) {
 	ctx := s.t.Context()
 	tx, err := s.c.TM().Begin(ctx, tm.Options{Name: "sell", BusinessKey: key, Timeout: time.Hour})
 	require.NoError(s.t, err)
-	_, err = s.db.ExecContext(xid.NewContext(ctx, tx.XID()), "INSERT INTO sale VALUES ('"+key+"')")
+	inside := xid.NewContext(ctx, tx.XID())
+	_, err = s.db.ExecContext(inside, "INSERT INTO sale VALUES ('"+key+"')")
 	require.NoError(s.t, err)
+	require.NoError(s.t, inflight.ScopeOf(inside).PrepareForReply(ctx)) // prepares an XA branch, as a handler would
 	return func() { require.NoError(s.t, tx.Commit(ctx)) }
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,6 +70,15 @@ func (r *Resource) newATGuard(ctx context.Context, xid string) (*atGuard, error)
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)
 	}
 	return &atGuard{coordinator: checker, statements: map[string]bool{}}, nil
+}
+
+// continuing makes g also check the statements that an earlier guard of the same branch has seen, and returns g.
+func (g *atGuard) continuing(earlier *atGuard) *atGuard {
+	if g != nil && earlier != nil {
+		g.tables = slices.Clone(earlier.tables)
+		maps.Copy(g.statements, earlier.statements)
+	}
+	return g
 }
 
 // addTables records the tables in which a statement that is about to run may change or lock rows.

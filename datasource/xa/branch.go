@@ -22,6 +22,11 @@ type branch struct {
 	// back with each phase-two request.
 	origin origin
 	tx     *localTx
+	// share is set if the statements of a function or handler share the branch.
+	share atomic.Pointer[share]
+	// published is the record of the statements that only a global rollback undoes. It is nil until the branch is
+	// prepared, or a part has committed in it.
+	published atomic.Pointer[record]
 	// doomed is set when a rollback request has arrived. Phase one must then stop.
 	doomed atomic.Bool
 	// phaseTwoTried is set once this process has tried phase two, and so may already have finished the branch.
@@ -37,6 +42,9 @@ type branch struct {
 	// heldSince is when the registry started to hold the session.
 	heldSince time.Time
 }
+
+// footprints returns the footprints of a published branch.
+func (b *branch) footprints() []footprint { return b.published.Load().footprints }
 
 // phaseOneEnded reports whether phase one has ended.
 func (b *branch) phaseOneEnded() bool {
@@ -116,14 +124,13 @@ func (r *registry) find(request rm.Branch) (found *branch, ranHere bool) {
 	return r.branches[o.Branch], true
 }
 
-// preparedIn returns the branches that this process has prepared for global transaction xid. If xid is "", it returns
-// all prepared branches.
-func (r *registry) preparedIn(xid string) (found []*branch) {
+// holdersIn returns the branches of global transaction xid that keep locks until its phase two, except for the waiting
+// branch. If xid is "", it returns those of all transactions.
+func (r *registry) holdersIn(xid string, waiting *branch) (found []*branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, b := range r.branches {
-		isPrepared := b.phaseOneEnded() && b.phaseOneResult == endedPrepared
-		if isPrepared && (xid == "" || b.name.xid == xid) {
+		if b != waiting && b.published.Load() != nil && (xid == "" || b.name.xid == xid) {
 			found = append(found, b)
 		}
 	}
@@ -132,6 +139,7 @@ func (r *registry) preparedIn(xid string) (found []*branch) {
 
 // forget removes a branch that has failed in phase one or has been finished by phase two.
 func (r *registry) forget(b *branch) {
+	unpublish(b)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.branches, b.origin.Branch)
@@ -258,7 +266,7 @@ func (r *Resource) reportLocksOnly(ctx context.Context, b *branch) {
 
 // reportWithData is like report, but also replaces the branch's application data if data is not empty.
 func (r *Resource) reportWithData(ctx context.Context, b *branch, status protocol.BranchStatus, data string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	err := r.cfg.Coordinator.ReportBranch(ctx, rm.Report{
 		Branch: rm.Branch{XID: b.name.xid, ID: b.name.id, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID, ApplicationData: data},

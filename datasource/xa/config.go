@@ -1,6 +1,7 @@
 package xa
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -26,6 +27,11 @@ const maxHeldSessions = 256
 // cleanupTimeout is the timeout for work that must run even if the caller's context has ended, such as a rollback or the
 // report of a failure.
 const cleanupTimeout = 5 * time.Second
+
+// cleanupContext returns a context for such work.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
 
 // Config holds the settings with which a database takes part in global transactions under XA.
 type Config struct {

@@ -26,7 +26,23 @@ type conn struct {
 	detached bool
 	// closed is set by Close. The session may then belong to another connection, and must not be used.
 	closed bool
+	// lentTo is set while a shared branch may have the session. borrows is true in the conn through which that branch
+	// uses the session, which is in no pool. See lend.go.
+	lentTo  *share
+	borrows bool
+	// replaceable is true if the connection has not used its session since it was last in the pool, so that the
+	// application cannot tell one session from another.
+	replaceable bool
+	// hasState is true if the application has given the session a state, such as a variable, since it took the
+	// connection from the pool. Its statements then cannot move to another session.
+	hasState bool
+	// statements holds the statements that the connection has prepared on its session.
+	statements map[*stmt]driver.Stmt
 }
+
+// driverCall calls the driver on the session of a connection, whose mutex is held. In a shared branch, that is not the
+// connection that has received the statement.
+type driverCall func(ctx context.Context, on *conn) error
 
 // statement is one execution of an SQL statement of the application.
 type statement struct {
@@ -39,6 +55,8 @@ type statement struct {
 	knownToWrite bool
 	// result is nil for a query, and until the statement has succeeded.
 	result driver.Result
+	// rows is the result of a query, if it was buffered.
+	rows *wrap.KeptRows
 }
 
 // Begin implements the legacy driver interface by calling BeginTx with a background context.
@@ -56,7 +74,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, c.blameContext(ctx, err)
 	}
-	tx.ctxErr = ctx.Err
+	tx.abortsWith(ctx.Err)
 	// The methods of driver.Tx take no context. As in database/sql, the context of BeginTx applies to them.
 	return boundTx{
 		commit:   func() error { return c.blameContext(ctx, tx.current().commit(ctx)) },
@@ -91,12 +109,12 @@ func (c *conn) callDriver(ctx context.Context, run func() error) error {
 }
 
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, &statement{query: query, args: args, unprepared: true}, func(ctx context.Context) (driver.Result, error) {
-		result, err := wrap.ExecText(ctx, c.inner, query, args)
+	return c.exec(ctx, &statement{query: query, args: args, unprepared: true}, func(ctx context.Context, on *conn) (driver.Result, error) {
+		result, err := wrap.ExecText(ctx, on.inner, query, args)
 		if !errors.Is(err, driver.ErrSkip) || !c.inGlobal(ctx) {
 			return result, err
 		}
-		s, err := wrap.Prepare(ctx, c.inner, query)
+		s, err := wrap.Prepare(ctx, on.inner, query)
 		if err != nil {
 			return nil, err
 		}
@@ -106,12 +124,12 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Rows, error) {
-		rows, err := wrap.QueryText(ctx, c.inner, query, args)
+	return c.query(ctx, &statement{query: query, args: args}, func(ctx context.Context, on *conn) (driver.Rows, error) {
+		rows, err := wrap.QueryText(ctx, on.inner, query, args)
 		if !errors.Is(err, driver.ErrSkip) || !c.inGlobal(ctx) {
 			return rows, err
 		}
-		s, err := wrap.Prepare(ctx, c.inner, query)
+		s, err := wrap.Prepare(ctx, on.inner, query)
 		if err != nil {
 			return nil, err
 		}
@@ -141,8 +159,8 @@ func (c *conn) blameContext(ctx context.Context, err error) error {
 }
 
 // exec executes st by calling run. Outside a global transaction it simply calls the driver. Inside one, the statement
-// runs in the open local transaction or, if there is none, in a new branch.
-func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (_ driver.Result, err error) {
+// runs in the open local transaction or, if there is none, as one of its own.
+func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context, *conn) (driver.Result, error)) (_ driver.Result, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
 	xid, err := c.resolveXID(ctx, st)
 	if err != nil {
@@ -151,13 +169,13 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	if err := c.admitReads(ctx, xid, st.query); err != nil {
 		return nil, err
 	}
-	work := func() (err error) {
-		st.result, err = run(ctx)
+	work := func(ctx context.Context, on *conn) (err error) {
+		st.result, err = run(ctx, on)
 		return err
 	}
 	switch {
 	case xid == "":
-		err = c.callDriver(ctx, work)
+		err = c.runLocal(ctx, st, work)
 	case c.tx != nil:
 		err = c.tx.run(ctx, st, work)
 	default:
@@ -170,7 +188,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 }
 
 // query is like exec, but returns rows.
-func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+func (c *conn) query(ctx context.Context, st *statement, run func(context.Context, *conn) (driver.Rows, error)) (rows driver.Rows, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
 	xid, err := c.resolveXID(ctx, st)
 	if err != nil {
@@ -179,21 +197,23 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	if err := c.admitReads(ctx, xid, st.query); err != nil {
 		return nil, err
 	}
-	work := func() (err error) {
-		rows, err = run(ctx)
+	work := func(ctx context.Context, on *conn) (err error) {
+		rows, err = run(ctx, on)
 		return err
 	}
 	switch {
 	case xid == "":
-		err = c.callDriver(ctx, work)
-	case c.tx != nil && c.tx.branch == nil: // a read-only local transaction, which is not a branch
+		err = c.runLocal(ctx, st, work)
+	case c.tx != nil && c.tx.plain != nil: // a read-only local transaction, which is not a branch
 		err = c.tx.run(ctx, st, work)
+	case c.tx != nil && (c.tx.part != nil && c.tx.part.nested || sqlparse.Verb(c.res.cfg.Dialect, st.query) == "INSERT"):
+		err = c.tx.run(ctx, st, buffering(st, run, &rows))
 	case c.tx != nil: // A branch must know when its rows are open, because it cannot be rolled back until they are closed.
-		err = c.tx.run(ctx, st, func() error {
-			if err := work(); err != nil {
+		err = c.tx.run(ctx, st, func(ctx context.Context, on *conn) error {
+			if err := work(ctx, on); err != nil {
 				return err
 			}
-			rows = c.tx.trackRows(ctx, rows)
+			rows = on.tx.trackRows(ctx, rows)
 			return nil
 		})
 	default:
@@ -205,12 +225,27 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	return rows, nil
 }
 
-// autocommitQuery runs a query that is inside a global transaction, but outside any local transaction. A query
-// that looks like a plain read first runs in a read-only transaction, which needs no branch. If the database
-// rejects it as a write, it runs again in a branch.
-func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+// runLocal runs a statement outside of global transactions.
+func (c *conn) runLocal(ctx context.Context, st *statement, work driverCall) error {
+	c.hasState = c.hasState || usesSessionState(c.res.cfg.Dialect, st.query)
+	return c.callDriver(ctx, func() error { return work(ctx, c) })
+}
+
+// autocommitQuery runs a query that is inside a global transaction, but outside any local transaction. If its function
+// has no writes to see, a query that looks like a plain read first runs in a read-only transaction, which needs no
+// branch. If the database rejects it as a write, it runs again in a branch.
+func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, run func(context.Context, *conn) (driver.Rows, error)) (rows driver.Rows, err error) {
+	t, err := c.beginPart(ctx, xid, driver.TxOptions{ReadOnly: true}, st, false /* explicit */)
+	if err != nil {
+		return nil, err
+	}
+	if t != nil {
+		err = t.runAlone(ctx, st, buffering(st, run, &rows))
+		return rows, err
+	}
+
 	var isRead bool
-	err := c.callDriver(ctx, func() (err error) {
+	err = c.callDriver(ctx, func() (err error) {
 		isRead, err = c.res.db.isPlainRead(ctx, c.session, st.query)
 		return err
 	})
@@ -218,6 +253,10 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 		return nil, err
 	}
 	if isRead {
+		c.hasState = c.hasState || usesSessionState(c.res.cfg.Dialect, st.query)
+		if err := c.res.refuseUnseen(ctx, xid, nil /* own */, st); err != nil {
+			return nil, err
+		}
 		rows, err := c.autocommitRead(ctx, run)
 		if err == nil {
 			return rows, nil
@@ -227,22 +266,22 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 		}
 		st.knownToWrite = true
 	}
+	err = c.autocommit(ctx, xid, st, buffering(st, run, &rows))
+	return rows, err
+}
 
-	var buffered driver.Rows
-	err = c.autocommit(ctx, xid, st, func() error {
-		rows, err := run(ctx)
+// buffering returns a call that runs a query and reads all its rows into memory. The session is then free for other
+// statements, and a failure is not left to the rows' Close, whose error callers ignore.
+func buffering(st *statement, run func(context.Context, *conn) (driver.Rows, error), into *driver.Rows) driverCall {
+	return func(ctx context.Context, on *conn) error {
+		rows, err := run(ctx, on)
 		if err != nil {
 			return err
 		}
-		// Buffer the rows, so that the branch can be prepared before the query returns. Preparing it in the rows' Close
-		// would hide a failure, because callers ignore the error of Close.
-		buffered, _, err = wrap.Keep(rows, 0 /* hiddenColumns */)
+		st.rows, _, err = wrap.Keep(rows, 0 /* hiddenColumns */)
+		*into = st.rows
 		return err
-	})
-	if err != nil {
-		return nil, err
 	}
-	return buffered, nil
 }
 
 // resolveXID is called before each statement, and returns the XID of the global transaction that the statement belongs to,
@@ -267,23 +306,34 @@ func (c *conn) resolveXID(ctx context.Context, st *statement) (string, error) {
 	return wrap.Global(ctx, true /* inLocalTx */, c.tx.xid) // This fails if ctx carries a different XID.
 }
 
-// autocommit runs a statement that is outside any local transaction as a separate branch: it begins the branch, runs
-// the statement and prepares the branch.
-func (c *conn) autocommit(ctx context.Context, xid string, st *statement, work func() error) error {
-	tx, err := c.beginBranch(ctx, xid, driver.TxOptions{}, st)
+// autocommit runs a statement that is outside any local transaction. It becomes a part of its function's shared branch,
+// or else a branch by itself.
+func (c *conn) autocommit(ctx context.Context, xid string, st *statement, work driverCall) error {
+	t, err := c.beginPart(ctx, xid, driver.TxOptions{}, st, false /* explicit */)
+	if t == nil && err == nil {
+		t, err = c.beginBranch(ctx, xid, driver.TxOptions{}, st)
+	}
 	if err != nil {
 		return err
 	}
-	if err := tx.run(ctx, st, work); err != nil {
-		_ = tx.rollback(ctx) // on failure the connection leaves the pool
-		return err
+	return t.runAlone(ctx, st, work)
+}
+
+// runAlone runs the only statement of a local transaction, and ends that transaction.
+func (t *localTx) runAlone(ctx context.Context, st *statement, work driverCall) error {
+	err := t.run(ctx, st, work)
+	if err == nil {
+		return t.commit(ctx)
 	}
-	return tx.commit(ctx)
+	if rollbackErr := t.rollback(ctx); rollbackErr != nil && t.part != nil && t.part.nested {
+		return rollbackErr // It wraps err, and adds that the earlier statements are lost.
+	}
+	return err
 }
 
 // autocommitRead runs a query in a read-only transaction, which lasts until the rows
 // are closed.
-func (c *conn) autocommitRead(ctx context.Context, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+func (c *conn) autocommitRead(ctx context.Context, run func(context.Context, *conn) (driver.Rows, error)) (driver.Rows, error) {
 	if err := c.reattach(ctx); err != nil {
 		return nil, err
 	}
@@ -293,7 +343,7 @@ func (c *conn) autocommitRead(ctx context.Context, run func(context.Context) (dr
 	if err != nil {
 		return nil, err
 	}
-	rows, err := run(ctx)
+	rows, err := run(ctx, c)
 	if err != nil {
 		if tx.Rollback() != nil {
 			c.broken = true
@@ -327,20 +377,24 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 		}
 	}
 	s := &stmt{conn: c, query: query}
+	if c.tx != nil && c.tx.part != nil || c.tx == nil && wrap.XID(ctx) != "" && c.res.shareOf(ctx, false /* create */) != nil {
+		// The connection's own session might wait for the locks of the shared branch, or not see its tables.
+		return s, nil
+	}
 	err = c.callDriver(ctx, func() (err error) {
-		s.inner, err = wrap.Prepare(ctx, c.inner, query)
+		s.first, err = s.on(ctx, c)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return wrap.StmtAlike(s, s.inner), nil
+	return wrap.StmtAlike(s, s.first), nil
 }
 
 // Lend calls f with the driver's connection, for features that database/sql does not expose. Inside a global
 // transaction, the call is treated like one statement of a branch.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
-	_, err := c.exec(ctx, &statement{query: rawQuery}, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
+	_, err := c.exec(ctx, &statement{query: rawQuery}, func(_ context.Context, on *conn) (driver.Result, error) { return nil, f(on.inner) })
 	return err
 }
 
@@ -349,15 +403,18 @@ func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 // SQL ends the transaction, the database itself refuses the prepare.
 const rawQuery = "LOAD"
 
-// Close closes the connection, and the database rolls back any open transaction. A detached session stays open, because
-// phase two still needs it.
+// Close closes the connection, and the database rolls back any open transaction. A lent or detached session stays open,
+// because a branch still needs it.
 func (c *conn) Close() error {
 	if c.closed {
 		return nil
 	}
+	if c.tx != nil && c.tx.part != nil {
+		_ = c.tx.part.rollback(context.Background(), errConnClosed) // on failure the branch's session is closed
+	}
 	c.closed = true
 	c.res.countConns(-1)
-	if c.detached {
+	if c.takeBack() || c.detached {
 		c.res.unref(c.session)
 		return nil
 	}
@@ -385,10 +442,15 @@ func (c *conn) Ping(ctx context.Context) error {
 // ResetSession is called by database/sql before the connection is reused. It returns driver.ErrBadConn if the session
 // is detached, broken or still in a transaction.
 func (c *conn) ResetSession(ctx context.Context) error {
-	if c.detached || c.broken || c.tx != nil {
+	if c.tx != nil || !c.IsValid() {
 		return driver.ErrBadConn
 	}
-	return c.callDriver(ctx, func() error { return c.session.reset(ctx) })
+	if c.lentTo != nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.session.reset(ctx)
 }
 
 // reset readies a session for its next use. The caller holds mu.
@@ -402,8 +464,12 @@ func (s *session) reset(ctx context.Context) error {
 	return nil
 }
 
-// IsValid reports whether the connection may return to the pool.
+// IsValid is called when the connection returns to the pool, and reports whether it may.
 func (c *conn) IsValid() bool {
+	c.replaceable, c.hasState = true, false
+	if c.takeBack() {
+		return true
+	}
 	if c.detached || c.broken {
 		return false
 	}

@@ -87,6 +87,10 @@ type database interface {
 	// prepared branch of its own global transaction. That would be a deadlock which
 	// the database cannot detect.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
+	// markSQL returns the statement that takes or releases the marker of an open branch (marker.go). It may be "".
+	markSQL(marker uint64, take bool) string
+	// markedBlockersSQL returns a query that counts the sessions with the marker for which a session waits.
+	markedBlockersSQL(marker uint64, waiting sessionID) string
 	// findBlocker returns the branch among candidates that the running statement of
 	// t is proven to wait for, or nil. running holds that statement's SQL and
 	// arguments.
@@ -104,6 +108,8 @@ type database interface {
 	// shows them. altered means that the transaction may have run DDL on one of them, so that only another session sees
 	// the table's committed name.
 	lockedTables(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
+	// viewsMayWrite reports whether the queries of t may have changed rows through a function that a view calls.
+	viewsMayWrite(ctx context.Context, t *localTx) bool
 	// explain adds advice to a statement's error if XA is the likely cause.
 	explain(error) error
 	// isPlainRead reports whether a query can safely run in a read-only transaction instead of a branch.

@@ -76,8 +76,7 @@ func (t *localTx) runWithDeadlockProbe(ctx context.Context, st *statement, work 
 	case v == deadlocked:
 		return fmt.Errorf("%w (%w)", ErrSelfDeadlock, wrap.NotRepeatable(err))
 	case v == suspected && (ctx.Err() != nil || t.branch.doomed.Load()): // The context or a rollback request has ended the statement.
-		return fmt.Errorf("%w (it may have waited for a lock of an earlier XA branch of its own global transaction: "+
-			"change a row in one local transaction only)", err)
+		return fmt.Errorf("%w (it may have waited for a lock of an earlier XA branch of its own global transaction: %s)", err, ownBranchRemedy)
 	}
 	return err
 }
@@ -87,7 +86,7 @@ func (w *waiter) run(ctx context.Context) (strongest verdict) {
 	for {
 		v := w.probe(ctx)
 		if v == deadlocked && ctx.Err() == nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+			ctx, cancel := cleanupContext(ctx)
 			w.tx.conn.res.interrupt(ctx, w.tx.branch)
 			cancel()
 		}
@@ -110,6 +109,10 @@ func (w *waiter) probe(ctx context.Context) (v verdict) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	err := r.borrow(ctx, func(s querier) (err error) {
+		if marked, _ := queryInt(ctx, s, r.db.markedBlockersSQL(markerOf(w.tx.xid), w.tx.branch.origin.sessionID)); marked > 0 {
+			v = deadlocked
+			return nil
+		}
 		v, err = r.db.probe(ctx, s, w)
 		return err
 	})
@@ -158,6 +161,24 @@ func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (ver
 		}
 	}
 	return unrelated, err
+}
+
+// postgresQueue is a query for a session and the sessions that it waits for, directly or through others.
+const postgresQueue = "WITH RECURSIVE queue (pid) AS (SELECT %d UNION SELECT unnest(pg_blocking_pids(pid)) FROM queue) SELECT pid FROM queue"
+
+// findOpenBlocker returns the unprepared branch among candidates that the statement of t waits for, or nil.
+func (d *postgresDatabase) findOpenBlocker(ctx context.Context, s querier, t *localTx, candidates []*branch) (*branch, error) {
+	open := slices.DeleteFunc(slices.Clone(candidates), (*branch).phaseOneEnded)
+	if len(open) == 0 {
+		return nil, nil
+	}
+	rows, err := s.query(ctx, fmt.Sprintf("/*NO LOAD BALANCE*/ "+postgresQueue, t.branch.origin.Session))
+	for _, b := range open {
+		if slices.ContainsFunc(rows, func(row []any) bool { return text(row[0]) == text(b.origin.Session) }) {
+			return b, nil
+		}
+	}
+	return nil, err
 }
 
 // queryBlockers runs the query postgresBlockers for the session of t.

@@ -27,7 +27,11 @@ var errDetached = fmt.Errorf("%w: its session cannot be used until the global tr
 // closes it, so that any session can finish the branch. The caller holds the session's mutex.
 func (c *conn) detach(b *branch) {
 	c.detached = true
-	c.refs.Store(2) // one reference for the connection, and one for the branch
+	if c.borrows {
+		c.refs.Add(1) // the branch's reference
+	} else {
+		c.refs.Store(2) // one reference for the connection, and one for the branch
+	}
 	if c.res.cfg.Hold < 0 || !c.res.branches.hold(b, c.session) {
 		c.refs.Store(sessionClosed)
 		c.broken = true
@@ -36,11 +40,20 @@ func (c *conn) detach(b *branch) {
 }
 
 // reattach takes a detached session back once phase two has finished its branch. It waits up to heldWait, because the
-// phase-two request may be on its way, and then returns errDetached. It does nothing if the session is not detached.
+// phase-two request may be on its way, and then returns errDetached. It must be called before the connection uses its session.
 func (c *conn) reattach(ctx context.Context) error {
+	if c.takeBack() {
+		if err := c.endLoan(ctx); err != nil {
+			return err
+		}
+	}
 	for waited := time.Duration(0); c.detached; waited += pollInterval {
 		refs := c.refs.Load()
 		switch {
+		case c.replaceable && !c.closed && refs != 1:
+			if err := c.replaceSession(ctx); err != nil {
+				return err
+			}
 		case c.closed || refs < 0 || waited > heldWait:
 			return errDetached
 		case refs == 1: // the branch is finished, and only this connection refers to the session
@@ -52,6 +65,7 @@ func (c *conn) reattach(ctx context.Context) error {
 			}
 		}
 	}
+	c.replaceable = false
 	return nil
 }
 

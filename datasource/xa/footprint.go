@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"fmt"
 	"math"
 	"reflect"
@@ -18,66 +19,149 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Limits on the footprints of a branch: their number, and the size in bytes of a statement's text or of one argument.
+// Limits on the footprints of a branch: their number, the size in bytes of a statement's text or of one argument, and
+// the number of them that a slow statement is compared with.
 const (
-	maxFootprints    = 64
-	maxFootprintText = 4096
+	maxFootprints         = 512
+	maxFootprintText      = 16 << 10
+	maxComparedFootprints = 64
 )
 
-// footprint records a statement that locks rows, with its arguments. Comparing a slow statement with the footprints of
-// earlier branches can prove a deadlock even if the database user may not see InnoDB's locks. A footprint is parsed
-// only when a later statement is slow.
+// footprint records a statement that changes or locks rows, with its arguments. The footprints of a branch show whether
+// a statement of another branch would miss its writes (unseen.go). They can also prove a deadlock, even if the database
+// user may not see InnoDB's locks. A footprint is parsed only when its transaction has another branch.
 type footprint struct {
-	query string
-	args  []any
+	// query is "" if the statement exceeded the limits. tables then holds the tables that it has changed.
+	query  string
+	tables []string
+	args   []any
 	// lockedRows is a lower bound on the number of rows that the statement locked.
 	lockedRows int64
 	// insertID is the first key that the statement generated.
 	insertID int64
+	// returned holds the values of an INSERT's RETURNING, by column.
+	returned map[string][]any
+}
+
+// unknownValue stands for a value that a footprint lacks. It equals nothing.
+var unknownValue = math.NaN()
+
+func isUnknown(v any) bool {
+	f, ok := v.(float64)
+	return ok && math.IsNaN(f)
 }
 
 // footprintOf copies st and its arguments, which the application may change afterwards.
 func footprintOf(st *statement) footprint {
 	f := footprint{query: st.query, args: make([]any, len(st.args)), lockedRows: 1} // recordFootprint corrects the count if the statement reports one.
 	for i, arg := range st.args {
-		switch v := arg.Value.(type) {
-		case []byte:
-			f.args[i] = bytes.Clone(v[:min(len(v), maxFootprintText)])
-		case string:
-			f.args[i] = strings.Clone(v[:min(len(v), maxFootprintText)])
-		case nil, time.Time, [16]byte:
-			f.args[i] = v
-		default:
-			kind := reflect.TypeOf(v).Kind()
-			isScalar := kind <= reflect.Float64 || kind == reflect.String // a bool, a number or a string
-			if !isScalar {
-				v = math.NaN() // pgx accepts any type, and this value may be mutable; NaN equals nothing
-			}
-			f.args[i] = v
-		}
+		f.args[i] = copyValue(arg.Value)
 	}
 	return f
+}
+
+// copyValue returns a copy of an argument that does not change, or unknownValue. pgx accepts arguments of any type.
+func copyValue(v any) any {
+	switch v := v.(type) {
+	case nil, time.Time, [16]byte:
+		return v
+	case []byte:
+		if len(v) > maxFootprintText {
+			return unknownValue
+		}
+		return bytes.Clone(v)
+	case string:
+		if len(v) > maxFootprintText {
+			return unknownValue
+		}
+		return v
+	}
+	isScalar := func(kind reflect.Kind) bool { return kind <= reflect.Float64 || kind == reflect.String }
+	value := reflect.ValueOf(v)
+	switch {
+	case isScalar(value.Kind()):
+		return v
+	case value.Kind() == reflect.Slice && isScalar(value.Type().Elem().Kind()) && value.Len() <= maxFootprints:
+		return reflect.AppendSlice(reflect.MakeSlice(value.Type(), 0, value.Len()), value).Interface()
+	}
+	converted, err := driver.DefaultParameterConverter.ConvertValue(v) // It follows pointers and calls Value.
+	if err != nil || reflect.TypeOf(converted) == value.Type() {
+		return unknownValue
+	}
+	return copyValue(converted)
+}
+
+// valueOf returns a value of the statement, or unknownValue.
+func (f footprint) valueOf(v sqlparse.Value) any {
+	switch {
+	case v.Kind == sqlparse.ValueParam && v.Param < len(f.args):
+		return f.args[v.Param]
+	case v.Kind == sqlparse.ValueLiteral, v.Kind == sqlparse.ValueNull:
+		return v.Literal
+	}
+	return unknownValue
+}
+
+func (f footprint) valuesOf(values []sqlparse.Value) (all []any) {
+	for _, v := range values {
+		all = append(all, f.valueOf(v))
+	}
+	return all
 }
 
 // recordFootprint adds the footprint of a successful statement to the branch, if the statement locked rows.
 func (t *localTx) recordFootprint(st *statement) {
 	dialect := t.conn.res.cfg.Dialect
-	if sqlparse.Verb(dialect, st.query) == "ROLLBACK" { // to a savepoint, which may release locks
-		t.footprints = nil
+	verb := sqlparse.Verb(dialect, st.query)
+	if verb == "SAVEPOINT" || verb == "ROLLBACK" {
+		t.noteSavepoint(st.query)
 		return
 	}
-	withinLimits := len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText
-	if !withinLimits || looksLikeRead(dialect, 0, st.query) {
+	if looksLikeRead(dialect, 0, st.query) && !sqlparse.Writes(dialect, st.query) || affectsNoRow(st) { // no lock is proven
+		return
+	}
+	if len(t.footprints) >= maxFootprints || len(st.query) > maxFootprintText {
+		f := footprint{tables: footprint{query: st.query}.writtenTables(dialect)}
+		if !slices.ContainsFunc(t.footprints, func(other footprint) bool { return slices.Equal(other.tables, f.tables) }) {
+			t.footprints = append(t.footprints, f)
+		}
 		return
 	}
 	f := footprintOf(st)
 	if st.result != nil {
-		f.lockedRows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
+		f.lockedRows, _ = st.result.RowsAffected()
 		f.insertID, _ = st.result.LastInsertId()
 	}
-	if f.lockedRows > 0 {
-		t.footprints = append(t.footprints, f)
+	if st.rows != nil && verb == "INSERT" {
+		f.returned = columnsOf(*st.rows)
 	}
+	t.footprints = append(t.footprints, f)
+}
+
+// noteSavepoint drops the footprints of the statements that a ROLLBACK TO undoes.
+func (t *localTx) noteSavepoint(query string) {
+	words := strings.Fields(strings.ToLower(strings.TrimRight(query, "; \t\r\n")))
+	name := strings.Trim(words[len(words)-1], "`\"")
+	if sqlparse.Verb(t.conn.res.cfg.Dialect, query) == "ROLLBACK" {
+		t.footprints = slices.Clip(t.footprints[:min(t.footprintsAt[name], len(t.footprints))])
+		return
+	}
+	if t.footprintsAt == nil {
+		t.footprintsAt = map[string]int{}
+	}
+	t.footprintsAt[name] = len(t.footprints)
+}
+
+// columnsOf returns the values of buffered rows by column. It reads a copy of rows, so that their position stays.
+func columnsOf(rows wrap.KeptRows) map[string][]any {
+	columns := map[string][]any{}
+	values := make([]driver.Value, len(rows.Columns()))
+	for rows.Next(values) == nil {
+		for i, name := range rows.Columns() {
+			columns[name] = append(columns[name], copyValue(values[i]))
+		}
+	}
+	return columns
 }
 
 // needsOwnRows reports whether the slow statement of w needs a row that an earlier
@@ -85,7 +169,7 @@ func (t *localTx) recordFootprint(st *statement) {
 // deadlocked, because that branch keeps its locks until the global transaction ends.
 func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	r := w.tx.conn.res
-	earlier := r.branches.preparedIn(w.tx.xid)
+	earlier := r.siblings(w.tx.xid, w.tx.branch)
 	if len(earlier) == w.comparedBranches { // An earlier call has compared these branches without finding an overlap.
 		return false
 	}
@@ -113,7 +197,8 @@ func (d *mysqlDatabase) findBlocker(ctx context.Context, t *localTx, f footprint
 		return nil, nil
 	}
 	for _, b := range candidates {
-		for _, earlier := range b.tx.footprints {
+		footprints := b.footprints()
+		for _, earlier := range footprints[:min(len(footprints), maxComparedFootprints)] {
 			locked := earlier.parse(mode)
 			if locked == nil || locked.table() != wanted.table() {
 				continue

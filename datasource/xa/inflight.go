@@ -11,9 +11,9 @@ import (
 )
 
 // Before the initiator commits a global transaction, it waits for the writes that
-// are still running in this process. Package inflight keeps track of them. An XA
-// branch counts as one such write, from its first writing statement until it is
-// prepared or fails.
+// are still running in this process. Package inflight keeps track of them. A local
+// transaction counts as one such write, from its first writing statement until it
+// has committed or failed.
 
 // Reasons why a branch ended without being prepared. They are reported to package inflight.
 var (
@@ -36,6 +36,7 @@ func (t *localTx) trackFirstWrite(st *statement) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", rm.ErrNotActive, t.xid, err)
 	}
+	t.wrote = true
 	t.op.AbortsWith(t.ctxErr) // database/sql rolls the transaction back when the context of BeginTx ends.
 	return nil
 }

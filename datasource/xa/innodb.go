@@ -21,6 +21,9 @@ import (
 // statement's rows with the rows of the earlier branches' statements. Second,
 // eliminate identifies the holder of the lock by elimination.
 func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
+	if w.needsOwnRows(ctx) {
+		return deadlocked, nil
+	}
 	rows, err := s.query(ctx, "XA RECOVER")
 	var foreign []string
 	for _, row := range rows {
@@ -30,9 +33,6 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 	}
 	if len(foreign) == len(rows) { // no branch of the waiter's global transaction is listed
 		return unrelated, err
-	}
-	if w.needsOwnRows(ctx) {
-		return deadlocked, nil
 	}
 
 	rows, err = s.query(ctx, "SHOW ENGINE INNODB STATUS")

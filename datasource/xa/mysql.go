@@ -27,6 +27,8 @@ const (
 	mysqlOverflow    = 1690
 	mysqlReadOnly    = 1792
 	mysqlLockTimeout = 1205
+	mysqlNoTable     = 1146
+	mysqlDeadlock    = 1213
 )
 
 // mysqlDatabase implements database for MySQL and MariaDB. Its fields are set by check.
@@ -453,7 +455,7 @@ func (d *mysqlDatabase) explain(err error) error {
 		}, err)
 	case mysqlLockTimeout:
 		return fmt.Errorf("%w (the holder may be a prepared XA branch, which keeps its locks until phase two even if its service has died: "+
-			"see `qiao tx list`; if it belongs to this global transaction, change a row in one local transaction only)", err)
+			"see `qiao tx list`; if it belongs to this global transaction: %s)", err, ownBranchRemedy)
 	}
 	return err
 }

@@ -2,12 +2,14 @@ package xa
 
 import (
 	"context"
+	"database/sql"
 	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // This file detects XA branches that have changed nothing. That matters for the
@@ -32,17 +34,20 @@ const maxNoOps = 16
 // or sets t.changed.
 func (t *localTx) noteWrite(st *statement) {
 	d := t.conn.res.cfg.Dialect
-	if t.changed || t.op == nil || !t.caller.OwesReceipt() { // op is nil before the first write. Only a handler owes a receipt.
+	if !t.caller.OwesReceipt() { // Only a handler owes a receipt.
 		return
 	}
 	if !st.knownToWrite && !mayWrite(d, st.query) {
+		if !slices.Contains(t.queries, st.query) {
+			t.queries = append(t.queries, st.query)
+		}
 		return
 	}
 	write := noOp{query: st.query, rewrites: !affectsNoRow(st)}
 	assignsNothing := func() bool { return sqlparse.Verb(d, st.query) == "UPDATE" && sqlparse.AssignsNothing(d, st.query) }
 	switch {
 	case write.rewrites && !assignsNothing():
-		t.changed = true
+		t.changed, t.hasNewChange = true, true
 	case slices.Contains(t.noOps, write): // already recorded
 	case len(t.noOps) == maxNoOps:
 		t.changed = true
@@ -83,6 +88,60 @@ func (t *localTx) hasChangedNothing(ctx context.Context) bool {
 	return !slices.ContainsFunc(t.noOps, func(write noOp) bool { return t.mayHaveSideEffects(ctx, write) })
 }
 
+// mayHaveHiddenWrites reports whether a statement that looks like a read may have changed rows.
+func (t *localTx) mayHaveHiddenWrites(ctx context.Context) bool {
+	return len(t.queries) > 0 && t.conn.res.db.viewsMayWrite(ctx, t)
+}
+
+// viewsMayWrite looks for the lock that a write takes on its table. If the branch has a write that changed nothing,
+// that lock proves nothing, and any view counts.
+func (d *postgresDatabase) viewsMayWrite(ctx context.Context, t *localTx) bool {
+	condition := "mode NOT IN ('AccessShareLock', 'RowShareLock')"
+	if t.wrote {
+		condition = "relkind = 'v'"
+	}
+	found, err := queryInt(ctx, t.conn.session, "SELECT COUNT(*) FROM pg_catalog.pg_locks JOIN pg_catalog.pg_class c ON c.oid = relation "+
+		"WHERE pid = pg_backend_pid() AND relnamespace <> 'pg_catalog'::regnamespace AND "+condition)
+	return err != nil || found > 0
+}
+
+// viewsMayWrite opens each view of the queries in a read-only transaction. The server refuses that if the view's
+// functions contain a write, even if they do not run.
+func (d *mysqlDatabase) viewsMayWrite(ctx context.Context, t *localTx) bool {
+	r := t.conn.res
+	if sqlparse.MySQL == nil || r.switchesDatabases.Load() {
+		return true
+	}
+	for _, query := range t.queries {
+		if !readVerbs[sqlparse.Verb(schema.MySQL, query)] {
+			continue
+		}
+		names, _, err := sqlparse.MySQL.Names(query, 0)
+		if err != nil || slices.ContainsFunc(names, func(name string) bool { return r.isWritingView(ctx, name) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// isWritingView reports whether a name of MySQL, such as "spent" or "shop.spent", may be a view whose functions write.
+func (r *Resource) isWritingView(ctx context.Context, name string) bool {
+	database, table := "", name
+	if before, after, qualified := strings.Cut(name, "."); qualified {
+		database, table = before, after
+	}
+	if _, err := r.tables.Lookup(ctx, sqlQueryer{r.pool}, "" /* path */, database, table); err == nil {
+		return false
+	}
+	tx, err := r.pool.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		return true
+	}
+	defer func() { _ = tx.Rollback() }() // it has only read
+	_, err = tx.ExecContext(ctx, "SELECT * FROM "+schema.MySQL.QuoteTable(database, table)+" LIMIT 0")
+	return err != nil && wrap.MySQLNumber(err) != mysqlNoTable // The name may be that of a WITH query.
+}
+
 // mayHaveSideEffects reports whether a no-op write may have changed data after all, for example through a trigger or a
 // rule. It reads the table's schema, and returns true when in doubt.
 func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
@@ -119,20 +178,11 @@ func parseWrite(d schema.Dialect, query string) *sqlparse.Statement {
 	if !slices.Contains([]string{"INSERT", "UPDATE", "DELETE"}, sqlparse.Verb(d, query)) {
 		return nil
 	}
-	var st *sqlparse.Statement
-	var err error
-	switch {
-	case d != schema.MySQL:
-		st, err = sqlparse.Parse(d, query)
-	case sqlparse.MySQL == nil, strings.Contains(query, `\`): // a backslash's meaning depends on the session's mode
-		return nil
-	default:
-		st, err = sqlparse.MySQL.Parse(query, 0)
-	}
-	if err != nil {
+	if d == schema.MySQL && strings.Contains(query, `\`) { // a backslash's meaning depends on the session's mode
 		return nil
 	}
-	if st.Joined != nil || len(st.Calls) > 0 {
+	st := parseAny(d, query)
+	if st == nil || st.Joined != nil || len(st.Calls) > 0 {
 		return nil
 	}
 	return st

@@ -106,6 +106,10 @@ func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action ph
 // awaitPhaseOne reports whether phase one of b has ended. For a commit it returns at once. For a rollback it aborts
 // phase one and waits up to phaseOneStopTimeout, and then tries to kill the session.
 func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, action phaseTwoAction) bool {
+	if s := b.share.Load(); s != nil && action.commit && !b.phaseOneEnded() { // The commit has not waited for the function.
+		_ = s.Prepare(ctx, false /* returned */) // a failure is reported to the coordinator
+		return b.phaseOneEnded() && b.phaseOneResult != endedFailed
+	}
 	if action.commit || b.phaseOneEnded() {
 		return b.phaseOneEnded()
 	}

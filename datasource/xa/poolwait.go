@@ -34,7 +34,13 @@ func (t *localTx) runWithPoolWatch(ctx context.Context, st *statement, work func
 		BlockedBy: func(xid string) bool { return finder.waitsFor(ctx, xid) },
 		Fail: func(err error) {
 			failure <- err
-			interrupting.Go(func() { t.interruptWhile(running, started) })
+			interrupting.Go(func() {
+				select {
+				case <-started:
+					t.interruptWhile(running)
+				case <-running.Done():
+				}
+			})
 		},
 	}
 	r.poolWatch.Enter(w)
@@ -55,11 +61,7 @@ func (t *localTx) runWithPoolWatch(ctx context.Context, st *statement, work func
 
 // interruptWhile interrupts the branch's statement, with backoff, until the context running ends. One interrupt is not
 // enough, because it has no effect if it reaches the server before the statement does.
-func (t *localTx) interruptWhile(running context.Context, started <-chan struct{}) {
-	select {
-	case <-started:
-	case <-running.Done():
-	}
+func (t *localTx) interruptWhile(running context.Context) {
 	for wait := pollInterval; running.Err() == nil; wait *= 2 {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(running), cleanupTimeout)
 		t.conn.res.interrupt(ctx, t.branch)
@@ -73,33 +75,33 @@ type blockerFinder struct {
 	tx      *localTx
 	wanted  footprint // the statement's SQL and arguments
 	started time.Time
-	proven  sync.Map // set of *branch known to block it; a branch keeps its locks while it is prepared
+	proven  sync.Map // set of *branch known to block it; a branch keeps its locks until phase two
 }
 
 // waitsFor reports whether the statement waits for a branch that this data source
-// has prepared for xid. If xid is "", a branch of any global transaction counts. It
+// keeps for xid. If xid is "", a branch of any global transaction counts. It
 // first tries two cheap proofs: an earlier result, and an identical statement among
 // the footprints (the recorded locking statements) of a branch. Then it asks the
 // database.
 func (b *blockerFinder) waitsFor(ctx context.Context, xid string) bool {
 	r := b.tx.conn.res
-	prepared := r.branches.preparedIn(xid)
-	for _, holder := range prepared {
+	holders := r.branches.holdersIn(xid, b.tx.branch)
+	for _, holder := range holders {
 		repeated := func(earlier footprint) bool { return b.wanted.repeats(r.cfg.Dialect, earlier) }
 		if _, ok := b.proven.Load(holder); ok {
 			return true
 		}
-		if slices.ContainsFunc(holder.tx.footprints, repeated) {
+		if slices.ContainsFunc(holder.footprints(), repeated) {
 			return true
 		}
 	}
-	if len(prepared) == 0 || time.Since(b.started) < blockerQueryDelay {
+	if len(holders) == 0 || time.Since(b.started) < blockerQueryDelay {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	// an error means no proof, and no statement is failed without proof
-	holder, _ := r.db.findBlocker(ctx, b.tx, b.wanted, prepared)
+	holder, _ := r.db.findBlocker(ctx, b.tx, b.wanted, holders)
 	b.proven.Store(holder, true) // A nil holder is harmless, because it matches no branch.
 	return holder != nil
 }
@@ -125,6 +127,9 @@ func (d *postgresDatabase) findBlocker(ctx context.Context, t *localTx, _ footpr
 					found = candidates[i]
 				}
 			}
+		}
+		if found == nil && err == nil {
+			found, err = d.findOpenBlocker(ctx, s, t, candidates)
 		}
 		return err
 	})

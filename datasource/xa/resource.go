@@ -31,6 +31,7 @@ import (
 // state that all connections of a [Connector] share.
 type Resource struct {
 	cfg      Config
+	inner    driver.Connector
 	db       database
 	branches *registry
 	// poolWatch detects deadlocks between row locks and the application's connection pool.
@@ -114,7 +115,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	if err != nil {
 		return nil, err
 	}
-	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), budget: connbudget.Join(cfg.Dialect, cfg.ResourceID)}
+	r := &Resource{cfg: cfg, inner: inner, db: databaseOf(cfg), branches: newRegistry(), budget: connbudget.Join(cfg.Dialect, cfg.ResourceID)}
 	r.pool = r.budget.OpenPool(inner, connbudget.Background)
 	r.idle = r.budget.Track(r.branches.idleCount, r.branches.closeIdle)
 	r.probeSemaphore = make(chan struct{}, 1)
@@ -133,11 +134,9 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		r.failoverWatcher.Close()
 		return nil, errors.Join(fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err), r.closePool(), wrap.CloseConnector(inner))
 	}
-	if r.db.staysAttached() && cfg.Hold > 0 {
-		running, stop := context.WithCancel(context.WithoutCancel(ctx))
-		c.stop = stop
-		c.running.Go(func() { r.closeExpiredSessions(running) })
-	}
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	c.stop = stop
+	c.running.Go(func() { r.closeExpiredSessions(running) })
 	return c, nil
 }
 
@@ -202,16 +201,20 @@ func (r *Resource) check(ctx context.Context) error {
 	return cmp.Or(err, ctx.Err()) // an interrupted probe proves nothing
 }
 
-// closeExpiredSessions closes sessions that were held for too long, until ctx ends.
+// closeExpiredSessions closes sessions that were held or idle for too long, until ctx ends.
 func (r *Resource) closeExpiredSessions(ctx context.Context) {
-	ticker := time.NewTicker(min(time.Second, max(10*time.Millisecond, r.cfg.Hold/4))) // a quarter of Hold, within limits
+	keep := r.cfg.Hold
+	if keep < 0 { // Only idle sessions are kept.
+		keep = DefaultHold
+	}
+	ticker := time.NewTicker(min(time.Second, max(10*time.Millisecond, keep/4))) // a quarter of the time, within limits
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-ticker.C:
-			for _, s := range r.branches.takeExpired(now.Add(-r.cfg.Hold)) {
+			for _, s := range r.branches.takeExpired(now.Add(-keep)) {
 				_ = s.close() // the server keeps any prepared branch
 			}
 		}
@@ -221,36 +224,40 @@ func (r *Resource) closeExpiredSessions(ctx context.Context) {
 // Resource returns the resource that Open registered with the coordinator.
 func (c *Connector) Resource() *Resource { return c.res }
 
-// Connect returns a connection for the pool. It reuses a session that was held for
-// phase two and whose branch is finished, if there is one. Otherwise it opens a new
-// session.
+// Connect returns a connection for the pool.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
-	for s := c.res.branches.takeIdle(); s != nil; s = c.res.branches.takeIdle() {
+	s, err := c.res.openSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.res.countConns(1)
+	return wrap.ConnAlike(&conn{res: c.res, session: s}, s.inner), nil
+}
+
+// openSession reuses a session that has outlived its connection and its branch, if there is one. Otherwise it opens a
+// new session.
+func (r *Resource) openSession(ctx context.Context) (*session, error) {
+	for s := r.branches.takeIdle(); s != nil; s = r.branches.takeIdle() {
 		s.closeStale()
 		s.mu.Lock()
 		err := s.reset(ctx)
 		s.mu.Unlock()
 		if err == nil {
-			return c.res.newConn(s), nil
+			return s, nil
 		}
 		_ = s.close() // try the next session
 	}
 	// If the server has too many connections, Displacing closes idle connections of
 	// other data sources, and retries.
-	inner, err := c.res.budget.Displacing(c.inner).Connect(ctx)
+	inner, err := r.budget.Displacing(r.inner).Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	s := &session{inner: inner}
-	if c.res.useScripts {
+	if r.useScripts {
 		s.scripter, _ = inner.(pipeline.Scripter)
 	}
-	return c.res.newConn(s), nil
-}
-
-func (r *Resource) newConn(s *session) driver.Conn {
-	r.countConns(1)
-	return wrap.ConnAlike(&conn{res: r, session: s}, s.inner)
+	return s, nil
 }
 
 // countConns keeps the pool watch informed of the size of the application's pool. With BesideAT it does nothing,

@@ -80,7 +80,7 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 // So confirmStart repeats XA START, which either starts the branch or fails because the session is already in it. Any
 // other error closes the session and ends the branch.
 func (t *localTx) confirmStart(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	err := t.conn.session.exec(ctx, startStatement(t.branch.name))
 	if err != nil && wrap.MySQLNumber(err) != mysqlWrongState {

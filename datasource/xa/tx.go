@@ -38,11 +38,26 @@ type localTx struct {
 	joinable bool
 	// joined is the transaction that replaced this one when it joined, or nil.
 	joined *localTx
-	// branch is the state that is shared with phase two. It is nil for a plain transaction.
+	// joinFailed is set in a replacement that has no database transaction, and only returns abortCause.
+	joinFailed bool
+	// part is set if the local transaction runs in a shared branch, which is another localTx.
+	part *part
+	// branch is the state that is shared with phase two. It is nil for a plain transaction and for a part.
 	branch *branch
 	// guard keeps the branch from overwriting changes of AT branches. It is nil if
 	// that check is not needed.
 	guard *atGuard
+	// checkedBy is the guard that has checked the committed parts of a shared branch.
+	checkedBy *atGuard
+	// hasSavepoint is set once a part has set its savepoint in the branch.
+	hasSavepoint bool
+	// footprintsAt holds the number of footprints at each savepoint of the application.
+	footprintsAt map[string]int
+	// marking is the timer after which a shared branch takes its marker, and marked is set once it has. See marker.go.
+	marking *time.Timer
+	marked  bool
+	// lossUnnoticed makes the branch's failure roll back the global transaction.
+	lossUnnoticed bool
 	// began is when the branch was registered, or shortly before.
 	began time.Time
 	// started is set once the session has entered the branch's database transaction.
@@ -57,18 +72,33 @@ type localTx struct {
 	lastErr error
 	// ctxErr is the Err method of BeginTx's context, or nil.
 	ctxErr func() error
-	// footprints record the statements with which the branch has locked rows, for
-	// the detection of deadlocks.
+	record
+}
+
+// record describes the statements that a branch has run.
+type record struct {
+	// wrote is set by the first statement that may write.
+	wrote bool
+	// footprints record the statements with which the branch has changed or locked rows.
 	footprints []footprint
 	// noOps holds the branch's writes as long as none seems to have changed a row. changed is set once a write may
 	// have. See noop.go.
 	noOps   []noOp
 	changed bool
+	// hasNewChange is set if a write has changed rows since the record was last published.
+	hasNewChange bool
+	// queries holds the distinct statements of a handler's branch that look as if they only read.
+	queries []string
 }
 
-// beginLocal begins an explicit local transaction. It is a branch of global transaction xid, unless xid is "" or the
-// transaction is read-only.
+// beginLocal begins an explicit local transaction. It is a branch of global transaction xid or a part of one, unless
+// xid is "" or the transaction is read-only and has no writes to see.
 func (c *conn) beginLocal(ctx context.Context, xid string, opts driver.TxOptions, first *statement) (*localTx, error) {
+	if xid != "" {
+		if t, err := c.beginPart(ctx, xid, opts, first, true /* explicit */); t != nil || err != nil {
+			return t, err
+		}
+	}
 	if xid != "" && !opts.ReadOnly {
 		return c.beginBranch(ctx, xid, opts, first)
 	}
@@ -84,6 +114,31 @@ func (c *conn) beginLocal(ctx context.Context, xid string, opts driver.TxOptions
 	return t, nil
 }
 
+// beginPart begins a local transaction in the shared branch of the function or handler of ctx. It returns nil if the
+// work must run outside of that branch.
+func (c *conn) beginPart(ctx context.Context, xid string, opts driver.TxOptions, first *statement, explicit bool) (*localTx, error) {
+	p, err := c.joinShare(ctx, xid, opts, first, explicit)
+	if p == nil {
+		return nil, err
+	}
+	c.tx = &localTx{conn: c, xid: xid, caller: p.share.scope, part: p}
+	return c.tx, nil
+}
+
+// abortsWith declares that database/sql rolls the transaction back once ctxErr returns an error.
+func (t *localTx) abortsWith(ctxErr func() error) {
+	if p := t.part; p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.ended {
+			return
+		}
+		t = p.tx
+	}
+	t.ctxErr = ctxErr
+	t.op.AbortsWith(ctxErr)
+}
+
 // join makes an unused plain transaction part of global transaction xid. It rolls t back and begins t.joined in its
 // place, because MySQL cannot turn an open transaction into a branch.
 func (t *localTx) join(ctx context.Context, xid string, first *statement) error {
@@ -92,11 +147,10 @@ func (t *localTx) join(ctx context.Context, xid string, first *statement) error 
 	if err != nil {
 		// The session is in autocommit mode now, so later statements must not reach it.
 		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, xid, wrap.NotRepeatable(err))
-		t.joined = &localTx{conn: c, xid: xid, ended: true, abortCause: err}
+		t.joined = &localTx{conn: c, xid: xid, joinFailed: true, abortCause: err}
 		c.tx = t.joined
 	}
-	t.joined.ctxErr = t.ctxErr
-	t.joined.op.AbortsWith(t.ctxErr)
+	t.joined.abortsWith(t.ctxErr)
 	return err
 }
 
@@ -160,16 +214,10 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 	t.began = time.Now()
 	t.started = opened
 	t.branch = r.branches.begin(t, xid, *c.id)
-	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
-		XID: xid, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
-		ApplicationData: t.branch.origin.String(), RequestKey: t.caller.NewRequestKey(),
-	})
-	if err != nil {
+	if err := t.register(ctx, t.branch); err != nil {
 		t.abort(ctx)
 		return nil, fmt.Errorf("register the branch of %s: %w", xid, wrap.NotRepeatable(err))
 	}
-	t.branch.name.id = id
-	t.caller.Registered()
 
 	// XA START is normally sent together with the first statement, in one query (a
 	// script). Send it now if the session cannot run scripts, or if setting the
@@ -187,6 +235,21 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 	return t, nil
 }
 
+// register registers b with the coordinator, and sets its id.
+func (t *localTx) register(ctx context.Context, b *branch) error {
+	cfg := &t.conn.res.cfg
+	id, err := cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
+		XID: t.xid, Type: protocol.TypeXA, ResourceID: cfg.ResourceID,
+		ApplicationData: b.origin.String(), RequestKey: t.caller.NewRequestKey(),
+	})
+	if err != nil {
+		return err
+	}
+	b.name.id = id
+	t.caller.Registered()
+	return nil
+}
+
 // start starts the branch in the database, unless it has already started. An error ends the branch.
 func (t *localTx) start(ctx context.Context) error {
 	if t.started {
@@ -200,9 +263,15 @@ func (t *localTx) start(ctx context.Context) error {
 	return nil
 }
 
-// run runs one statement inside a global transaction, either in a branch or in a read-only local transaction. work
-// makes the actual driver call.
-func (t *localTx) run(ctx context.Context, st *statement, work func() error) (err error) {
+// run runs one statement inside a global transaction, either in a branch or in a read-only local transaction.
+func (t *localTx) run(ctx context.Context, st *statement, call driverCall) (err error) {
+	if t.part != nil {
+		return t.part.run(ctx, st, call)
+	}
+	if t.joinFailed {
+		return t.abortCause
+	}
+	work := func() error { return call(ctx, t.conn) }
 	r := t.conn.res
 	s := t.conn.session
 	s.mu.Lock()
@@ -211,6 +280,9 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		t.lastErr = err
 		t.noteWrite(st)
 	}()
+	if err := r.refuseUnseen(ctx, t.xid, t.branch, st); err != nil {
+		return err
+	}
 	if t.plain != nil {
 		if err := r.db.checkReadOnly(ctx, s, st.query); err != nil {
 			return err
@@ -278,7 +350,7 @@ func (t *localTx) abort(ctx context.Context) {
 	if t.ended {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	s := t.conn.session
 	t.ended = true
@@ -315,6 +387,14 @@ func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 // commit prepares the branch, or commits a plain transaction. If it fails, the local transaction has been rolled back,
 // unless the error is ErrOutcomeUnknown.
 func (t *localTx) commit(ctx context.Context) (err error) {
+	if t.part != nil {
+		t.conn.tx = nil
+		return t.part.commit(ctx)
+	}
+	if t.joinFailed {
+		t.conn.tx = nil
+		return t.abortCause
+	}
 	t.op.AbortsWith(nil) // from here on, the end of the context no longer implies a rollback
 	defer func() { t.op.Done(err) }()
 	c := t.conn
@@ -329,7 +409,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	}
 	r := c.res
 	if t.elapsed() > r.cfg.BranchTimeout {
-		return t.abortAndReport(ctx, t.timeoutError())
+		return t.abortAndReport(ctx, t.timeoutError(t.elapsed()))
 	}
 
 	// Ignore the caller's cancellation, so that the prepare is not interrupted halfway.
@@ -342,14 +422,14 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 		return t.abortAndReport(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
 	// onlyLocks is set for a request handler's branch that has changed nothing.
-	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(prepareCtx))
+	onlyLocks := t.caller.OwesReceipt() && (!t.wrote || t.hasChangedNothing(prepareCtx)) && !t.mayHaveHiddenWrites(prepareCtx)
 	var result prepareResult
 	err = t.runWithDeadlockProbe(prepareCtx, &statement{}, func() (err error) { // deferred constraints wait for locks here
 		result, err = r.db.prepare(prepareCtx, c.session, t.branch.name, c.id)
 		return err
 	})
 	if err != nil && prepareCtx.Err() != nil {
-		err = errors.Join(t.timeoutError(), wrap.NotRepeatable(err))
+		err = errors.Join(t.timeoutError(t.elapsed()), wrap.NotRepeatable(err))
 	}
 
 	switch result {
@@ -382,17 +462,26 @@ func (t *localTx) elapsed() time.Duration {
 	return max(time.Since(t.began), time.Since(t.began.Round(0))) // Round(0) strips the monotonic reading.
 }
 
-func (t *localTx) timeoutError() error {
+func (t *localTx) timeoutError(took time.Duration) error {
 	return fmt.Errorf("%w: %v ran for %v, at most %v are allowed (BranchTimeout)",
-		ErrBranchTimeout, t.branch.name, t.elapsed().Round(time.Millisecond), t.conn.res.cfg.BranchTimeout)
+		ErrBranchTimeout, t.branch.name, took.Round(time.Millisecond), t.conn.res.cfg.BranchTimeout)
 }
 
 // abortAndReport rolls back a branch that is certainly not prepared, and reports the failure to the coordinator. It returns err
 // as annotated by blameRollbackRequest.
 func (t *localTx) abortAndReport(ctx context.Context, err error) error {
 	t.abort(ctx)
-	t.conn.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
+	t.reportFailure(ctx)
 	return t.blameRollbackRequest(err)
+}
+
+// reportFailure tells the coordinator that the branch has been rolled back.
+func (t *localTx) reportFailure(ctx context.Context) {
+	status := protocol.BranchPhaseOneFailed
+	if t.lossUnnoticed {
+		status = protocol.BranchPhaseOnePrepareFailed // The coordinator then rolls the transaction back.
+	}
+	t.conn.res.report(ctx, t.branch, status)
 }
 
 // blameRollbackRequest wraps err in errDoomed if a rollback request has arrived. The request interrupts whatever the session is
@@ -413,17 +502,17 @@ func (t *localTx) completePhaseOne(ctx context.Context) error {
 	r := t.conn.res
 	t.ended = true
 	if t.elapsed() > r.cfg.BranchTimeout {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
 		if err := r.db.finish(ctx, c.session, t.branch.name, *c.id, false /* commit */); err != nil {
-			return t.resolveUnknownPrepare(ctx, errors.Join(t.timeoutError(), wrap.NotRepeatable(err)))
+			return t.resolveUnknownPrepare(ctx, errors.Join(t.timeoutError(t.elapsed()), wrap.NotRepeatable(err)))
 		}
 		r.branches.fail(t.branch)
-		r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-		return t.timeoutError()
+		t.reportFailure(ctx)
+		return t.timeoutError(t.elapsed())
 	}
 	t.branch.phaseOneResult = endedPrepared
-	r.poolWatch.Hold(t.xid, "")
+	t.publish()
 	if r.db.staysAttached() { // On MariaDB and older MySQL, the session must be reserved for phase two.
 		c.detach(t.branch)
 	}
@@ -441,14 +530,14 @@ func (t *localTx) resolveUnknownPrepare(ctx context.Context, cause error) error 
 	c.broken = true
 	_ = c.inner.Close()
 	cause = wrap.NotRepeatable(cause)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	if err := r.ensureRolledBack(ctx, t.branch); err != nil {
 		close(t.branch.phaseOneDone) // phase two will resolve the branch
 		return fmt.Errorf("%w: prepare %v: %w (and %w)", ErrOutcomeUnknown, t.branch.name, cause, err)
 	}
 	r.branches.fail(t.branch)
-	r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
+	t.reportFailure(ctx)
 	if sqlerr.FailedCertification(cause) || sqlerr.AbortedByApplier(cause) { // a conflict with another node of a MySQL cluster
 		cause = fmt.Errorf("%w: %w", rm.ErrLockConflict, cause)
 	}
@@ -457,8 +546,16 @@ func (t *localTx) resolveUnknownPrepare(ctx context.Context, cause error) error 
 
 // rollback rolls back the local transaction at the application's request.
 func (t *localTx) rollback(ctx context.Context) error {
-	defer t.op.Done(cmp.Or(t.lastErr, errRolledBack))
 	c := t.conn
+	if t.part != nil {
+		c.tx = nil
+		return t.part.rollback(ctx, nil /* cause */)
+	}
+	if t.joinFailed {
+		c.tx = nil
+		return nil
+	}
+	defer t.op.Done(cmp.Or(t.lastErr, errRolledBack))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tx = nil
@@ -473,7 +570,7 @@ func (t *localTx) rollback(ctx context.Context) error {
 		return nil
 	}
 	t.abort(ctx)
-	c.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
+	t.reportFailure(ctx)
 	if c.broken {
 		return fmt.Errorf("roll back %v: the session was closed instead", t.branch.name)
 	}

@@ -39,7 +39,7 @@ type finding struct {
 
 // End must be called when the scope's function or handler has returned. It waits for
 // the scope's tasks (the functions started with tm.Go), reports a finding as a hazard,
-// and returns the final receipt. If it returns an error, the handler's reply or the commit must fail.
+// prepares the shared work, and returns the final receipt. If it returns an error, the handler's reply or the commit must fail.
 func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	if s == nil {
 		return ext.Receipt{}, nil
@@ -52,10 +52,10 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	f := s.firstFinding()
 	s.mu.Unlock()
 	if err != nil || f == nil {
-		return receipt, err
+		return receipt, s.finishShared(ctx, err)
 	}
 	hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.config.XID, Cause: f.cause, BusinessKey: s.businessKey, Call: f.callName})
-	return receipt, fmt.Errorf("%s: %w", f.cause, f.remedy)
+	return receipt, s.finishShared(ctx, fmt.Errorf("%s: %w", f.cause, f.remedy))
 }
 
 // firstFinding checks for a running write, a running call and a stored reply. It returns nil if there is none. The

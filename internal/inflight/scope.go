@@ -63,6 +63,7 @@ type Scope struct {
 	mu      sync.Mutex
 	ledger  ledger.Ledger // records branches and calls, and computes the receipt
 	tracker tracker       // counts the running tasks and operations
+	shared  sharedWork    // the XA branches that the scope's statements share
 	// unreportedCalls holds the calls without a receipt that are reported only after a rollback. See ReportUnverified.
 	unreportedCalls []*hazard.UnverifiedCall
 }
@@ -106,8 +107,11 @@ func OpenWith(xid string, with Settings) *Scope {
 	return s
 }
 
-// Close removes the initiator's scope from the process-wide lookup by XID.
-func (s *Scope) Close() { initiators.CompareAndDelete(s.config.XID, s) }
+// Close removes the initiator's scope from the process-wide lookup by XID, and discards its unprepared work.
+func (s *Scope) Close() {
+	initiators.CompareAndDelete(s.config.XID, s)
+	s.discardShared()
+}
 
 // findInitiator returns the initiator's scope of transaction xid, or nil if this process has none.
 func findInitiator(xid string) *Scope {

@@ -169,6 +169,30 @@ func (e *Entry) forward(ctx context.Context, expires time.Time) error {
 	return err
 }
 
+// OwnResult returns the result that the transaction of ctx has stored, or nil. It reads inside that transaction, because
+// no other session sees the rows of an XA branch.
+func (e *Entry) OwnResult(ctx context.Context) ([]byte, error) {
+	const query = "SELECT c.body, r.body FROM qiao_once c JOIN qiao_once r ON r.digest = c.digest AND r.xid = c.xid " +
+		"WHERE c.digest = ? AND c.xid = ? AND c.part = ? AND r.part = ?"
+	var body, result []byte
+	args := []any{e.place(), xid.Active(ctx), claimPart, resultPart}
+	err := e.table.pool.ScanRow(sqlctx.AllowDirty(sqlctx.Bookkeeping(ctx)), query, args, &body, &result)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil, nil
+	}
+	var claim [3]string // the name, the key and the fingerprint
+	if err == nil {
+		err = json.Unmarshal(body, &claim)
+	}
+	if err == nil && claim[2] != "" && e.fingerprint != "" && claim[2] != e.fingerprint {
+		err = ErrKeyReused
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the key %s: %w", e.claim, err)
+	}
+	return result, nil
+}
+
 // Store inserts the result in the transaction of ctx, which has taken the key.
 func (e *Entry) Store(ctx context.Context, expires time.Time, result []byte) error {
 	if err := e.insert(ctx, e.place(), resultPart, xid.Active(ctx), result, expires); err != nil {

@@ -202,7 +202,7 @@ func Packages() []Package {
 			[]string{"datasource/internal/failover", "datasource/internal/dialect/mysql", "datasource/internal/dialect/postgres", "datasource/internal/dialect/sqlite",
 				"datasource/internal/exec", "datasource/internal/rollback", "datasource/undo", "datasource/meta", "datasource/sqlparse/tidb", "datasource/wrap", "internal/sourceinfo", "protocol/compress", "script/client/at/db", "script/ddl"}},
 		{"datasource/xa", false, "XA: the driver.Conn wrapper, the database's two-phase commit and its rm.Resource",
-			[]string{"datasource/internal/failover", "datasource/internal/connbudget", "datasource/internal/capability", "datasource/internal/hybrid", "datasource/meta", "datasource/wrap", "internal/shardproxy", "internal/sourceinfo", "internal/sqlctx", "datasource/internal/poolwatch", "datasource/internal/pipeline"}},
+			[]string{"datasource/internal/failover", "datasource/internal/connbudget", "datasource/internal/capability", "datasource/internal/hybrid", "datasource/meta", "datasource/wrap", "internal/shardproxy", "internal/sourceinfo", "internal/sqlctx", "internal/txstack", "datasource/internal/poolwatch", "datasource/internal/pipeline"}},
 		{"datasource/internal/migration", pure, "recognizes migrations by their SQL, for strict mode", []string{"datasource/sqlparse"}},
 		{"datasource", false, "Open, Wrap and Register around a database/sql driver", []string{"datasource/at", "datasource/xa", "datasource/internal/migration", "rm"}},
 		{"datasource/pgx/internal/shopdb", false, "code that sqlc has generated, for tests", nil},
