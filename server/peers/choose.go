@@ -45,7 +45,7 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 //
 // A resource ID with an address such as localhost may refer to a different database on each machine. A request for that
 // resource therefore goes to another application only on the machine of clientID. A client on another machine would
-// find nothing to undo, and report success. localhost.go covers machines that share an address.
+// find nothing to undo, and report success. apart.go covers other databases that share a name.
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {

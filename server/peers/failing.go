@@ -251,8 +251,8 @@ func (r *Registry) replicasOf(c *Channel, req *request, excluded []*Channel) []*
 			if other == c || slices.Contains(excluded, other) {
 				continue
 			}
-			if local && c.locations[req.resourceID].isNamesake(other.locations[req.resourceID]) {
-				continue // The two machines share the address of a load balancer.
+			if c.locations[req.resourceID].isNamesake(other.locations[req.resourceID]) {
+				continue // The name leads the other replica to a different database.
 			}
 			if other.serves(req.resourceID) && other.allowedByReach(req.reach, req.resourceID) {
 				found = append(found, other)

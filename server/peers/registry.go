@@ -153,7 +153,7 @@ type Channel struct {
 	lacksSafeguards bool
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
-	// apart records the clients whose database on localhost is known not to be this client's. The value is the identity
+	// apart records the clients whose database is known not to be this client's. The value is the identity
 	// of this client's database at that time. See recordApart.
 	apart map[apartKey]string
 	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.

@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-func TestARetrySkipsAReplicaWithAnotherDatabaseOnLocalhost(t *testing.T) {
-	const name = "jdbc:mysql://localhost:3306/app"
+func TestARetrySkipsAReplicaWithAnotherDatabase(t *testing.T) {
+	const name = "jdbc:mysql://db:3306/app"
 	w := newWorld()
 	one := w.rm(t, "stock", "10.0.0.1:1", name)
 	two := w.rm(t, "stock", "10.0.0.1:2", name)
@@ -39,4 +39,34 @@ func TestADeadReplicasRollbackWaitsForItsDatabaseOnLocalhost(t *testing.T) {
 		two.Observe(localDatabase, ext.Hello{Databases: "one", Servers: "a@0"})
 		require.Same(t, two, chosen(), "its proxy has followed a failover")
 	}
+}
+
+// Each of two Kubernetes namespaces has a service and a database, under the same names.
+func TestARollbackAvoidsAnotherDatabaseOfTheSameName(t *testing.T) {
+	const name = "jdbc:mysql://db:3306/app"
+	for _, application := range []string{"stock", "billing"} {
+		w := newWorld()
+		chosen := func() *Channel { return w.choose(name, "stock:10.0.0.1:1", txn.AnyApplication) }
+		live := w.rm(t, "stock", "10.0.0.1:1", name)
+		test := w.rm(t, application, "10.0.1.1:1", name)
+		live.Observe(name, ext.Hello{Databases: "live", Servers: "a@60000"})
+		test.Observe(name, ext.Hello{Databases: "test", Servers: "b@30000"})
+		live.Observe(name, ext.Hello{Databases: "live", Servers: "a@0"})
+		live.Close()
+		require.Nil(t, chosen(), application)
+
+		restarted := w.rm(t, "stock", "10.0.0.2:1", name)
+		require.Same(t, restarted, chosen(), application)
+	}
+}
+
+func TestARollbackFollowsAFailover(t *testing.T) {
+	const name = "jdbc:mysql://db:3306/app"
+	w := newWorld()
+	before := w.rm(t, "stock", "10.0.0.1:1", name)
+	after := w.rm(t, "stock", "10.0.0.2:1", name)
+	before.Observe(name, ext.Hello{Databases: "old", Servers: "a@60000"})
+	after.Observe(name, ext.Hello{Databases: "promoted", Servers: "b@0"})
+	before.Close()
+	require.Same(t, after, w.choose(name, "stock:10.0.0.1:1", txn.AnyApplication))
 }

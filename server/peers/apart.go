@@ -2,25 +2,19 @@ package peers
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// A phase-two request for a database on localhost may go to another application at the same IP address, which behind a
-// load balancer may be another machine. It may also go to any replica of the same application, because replicas may reach
-// one database through local proxies. This file tells the machines apart by the databases that Go clients report, and
-// warns if a request goes to another application nevertheless.
+// One resource ID may name different databases: localhost on two machines, or db:3306/app in two Kubernetes namespaces. A
+// rollback on the wrong database finds nothing to undo. So a phase-two request never goes to a client whose database is
+// proven to differ from that of the branch's owner (namesakes.go). Only Go clients report their database.
 
 // maxApart limits Channel.apart, which grows with each connection of another client.
 const maxApart = 10_000
 
-// recordApart notes which clients have a different database on localhost than c. The note outlives their connections,
+// recordApart notes which clients have a different database than c. The note outlives their connections,
 // because c can get their requests only when they are gone. The caller must hold the registry's lock.
 func (c *Channel) recordApart(resource string) {
-	if !isLocal(resource) {
-		return
-	}
 	for _, other := range c.registry.locatedChannels(resource) {
-		if other.hostKey.ip == c.hostKey.ip || other.hostKey.application == c.hostKey.application {
-			c.updateApart(other, resource)
-			other.updateApart(c, resource)
-		}
+		c.updateApart(other, resource)
+		other.updateApart(c, resource)
 	}
 }
 
