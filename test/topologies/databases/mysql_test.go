@@ -3,7 +3,6 @@
 package databases
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -145,7 +143,7 @@ func (c cluster) loseOnce(b *bank, conflict func(context.Context, *sql.Tx) error
 		return tx.Commit()
 	}
 	require.NoError(b.t, s.tm.Run(b.t.Context(), tm.Options{Name: "debit", Retries: 1}, func(ctx context.Context) error {
-		err := cmp.Or(debit(ctx), inflight.ScopeOf(ctx).PrepareForReply(ctx)) // An XA branch is certified when it is prepared.
+		err := debit(ctx)
 		if lost == nil {
 			lost = err
 		}
