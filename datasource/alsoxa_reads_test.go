@@ -242,6 +242,20 @@ func TestAlsoXALosesNoUpdate(t *testing.T) {
 	onHybridBanks(t, tests)
 }
 
+func TestAlsoXALosesNoUpdateOfAJSONMember(t *testing.T) {
+	onHybridBank(t, "pgx", testenv.PostgreSQL(t), map[string]func(*hybridBank){"a patch": func(b *hybridBank) {
+		local := datasource.AllowLocal(b.Context())
+		require.NoError(b, execute(local, b.db, "CREATE TABLE wallet (id INT PRIMARY KEY, doc JSONB)"))
+		require.NoError(b, execute(local, b.db, `INSERT INTO wallet VALUES (1, '{"n": 100}')`))
+		err := b.run(func(ctx context.Context) error {
+			assert.Equal(b, 100, b.load(ctx, "SELECT (doc->>'n')::int FROM wallet WHERE id = 1"))
+			b.meanwhile(underAT, `UPDATE wallet SET doc = '{"n": 70}' WHERE id = 1`)
+			return execute(underXA(ctx), b.db, `UPDATE wallet SET doc = doc || '{"n": 110}' WHERE id = 1`)
+		})
+		require.ErrorIs(b, err, tm.ErrLockConflict)
+	}})
+}
+
 // The load sees the value from before an XA branch that is already prepared, so a global lock does not protect it.
 func TestAlsoXALosesNoUpdateOfAPreparedBranch(t *testing.T) {
 	tests := map[string]func(*hybridBank){}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -13,7 +14,11 @@ import (
 type XAOverwrites []xaOverwrite
 
 // xaOverwrite names a column. An empty name stands for any table or any column.
-type xaOverwrite struct{ table, column string }
+type xaOverwrite struct {
+	table, column string
+	// relative is true if the new value builds on the old one, which overwrites only a JSON document.
+	relative bool
+}
 
 // OverwritesOf classifies the statements of a branch that has changed the tables. A statement that AT cannot analyse, such
 // as a CALL, may overwrite anything.
@@ -31,7 +36,8 @@ func OverwritesOf(d dialect.Dialect, statements map[string]bool, tables []string
 			table = ""
 		}
 		for _, column := range overwrittenBy(st) {
-			o = append(o, xaOverwrite{table, column})
+			relative := column != "" && st.Reads.IsRelative(st.Qualifier(), column)
+			o = append(o, xaOverwrite{table, column, relative})
 		}
 	}
 	return o
@@ -41,15 +47,25 @@ func OverwritesOf(d dialect.Dialect, statements map[string]bool, tables []string
 func overwrittenBy(st *sqlparse.Statement) []string {
 	switch {
 	case st.Kind == sqlparse.Update && st.Wrapped == nil && st.Joined == nil:
-		return slices.DeleteFunc(slices.Clone(st.Set), func(column string) bool {
-			return testsInWhere(st, column) || st.Reads.IsRelative(st.Qualifier(), column)
-		})
+		return slices.DeleteFunc(slices.Clone(st.Set), func(column string) bool { return testsInWhere(st, column) })
 	case st.Kind == sqlparse.Insert && st.Wrapped == nil && st.Conflict <= sqlparse.Skip:
 		return nil
 	case st.Kind == sqlparse.Insert, st.Kind == sqlparse.Update, st.Kind == sqlparse.Delete, len(st.Calls) > 0:
 		return []string{""}
 	}
 	return nil
+}
+
+// WithoutRelative drops the relative assignments, except those to a JSON column of table, which may be nil. An
+// assignment such as doc = doc || patch looks relative, but it replaces members of the document.
+func (o XAOverwrites) WithoutRelative(table *schema.Table) XAOverwrites {
+	return slices.DeleteFunc(slices.Clone(o), func(w xaOverwrite) bool {
+		if !w.relative || table == nil {
+			return w.relative
+		}
+		c, _ := table.Column(w.column)
+		return !strings.HasPrefix(c.DatabaseType, "json")
+	})
 }
 
 // In returns the overwrites in one table, given by its unqualified name.

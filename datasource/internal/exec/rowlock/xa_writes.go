@@ -118,6 +118,7 @@ func (s *Shared) CheckXABranch(ctx context.Context, source *config.Source, b hyb
 		if loaded.table != nil && (loaded.table.Partitioned || loaded.table.Root != "") {
 			overwrites = all // A statement may name any partition.
 		}
+		overwrites = overwrites.WithoutRelative(loaded.table)
 		if len(overwrites) == 0 {
 			continue
 		}
