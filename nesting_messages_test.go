@@ -38,9 +38,10 @@ func TestNoMessageIsSentForWorkThatACancelUndoes(t *testing.T) {
 		}
 	}
 	for name, place := range map[string]func(work) work{
-		"fenced try":       func(body work) work { return w.try(w.action(true, body, nothing, nothing)) },
-		"callee of a try":  func(body work) work { return w.try(w.action(false, w.remote(body), nothing, nothing)) },
-		"compensable call": compensable,
+		"fenced try":                 func(body work) work { return w.try(w.action(true, body, nothing, nothing)) },
+		"callee of a try":            func(body work) work { return w.try(w.action(false, w.remote(body), nothing, nothing)) },
+		"Run in the callee of a try": func(body work) work { return w.try(w.action(false, w.remote(w.run(body)), nothing, nothing)) },
+		"compensable call":           compensable,
 		"try without its context": func(body work) work {
 			return w.try(w.action(true, func(_ context.Context, tx outbox.Execer) error { return body(t.Context(), tx) }, nothing, nothing))
 		},
