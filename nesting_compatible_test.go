@@ -77,10 +77,10 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 				}
 				allStyles := sequence(unusual, prepared, w.localTx(unusual, add(row, 1), unusual))
 				require.NoError(t, w.inStep(t, allStyles))
-				require.NoError(t, w.inStep(t, allStyles))
+				require.NotErrorIs(t, w.inStep(t, w.run(unusual, decline)), errDeclined, "a Run refuses the statement")
 				require.NoError(t, w.runToEnd(t, w.try(w.action(true, unusual, unusual, nothing)))(t.Context(), w.db))
-				assert.Equal(t, 100, w.number(t, "SELECT sum(n) FROM other"))
-				assert.Equal(t, 2, w.balance(t, row))
+				assert.Equal(t, 60, w.number(t, "SELECT sum(n) FROM other"))
+				assert.Equal(t, 1, w.balance(t, row))
 			})
 		}
 	})
@@ -116,7 +116,7 @@ func TestStepsControlTheirConnections(t *testing.T) {
 		}
 		byText := sequence(statement("BEGIN"), add(row, 1), statement("ROLLBACK"))
 		require.NoError(t, w.inStep(t, onOneConn(byText)))
-		require.NoError(t, w.inStep(t, w.run(onOneConn(byText))))
+		require.ErrorIs(t, w.inStep(t, w.run(onOneConn(byText))), datasource.ErrUnsupported)
 		require.NoError(t, w.inStep(t, w.localTx(statement("SAVEPOINT s"), add(row, 1), statement("ROLLBACK TO SAVEPOINT s"))))
 		assert.Zero(t, w.balance(t, row))
 
@@ -128,10 +128,8 @@ func TestStepsControlTheirConnections(t *testing.T) {
 			counted := w.localTx(add(row, 1), add(row, 1), func(ctx context.Context, tx outbox.Execer) error {
 				return tx.(*sql.Tx).QueryRowContext(ctx, query).Scan(&count)
 			})
-			for _, body := range []work{counted, w.run(counted)} {
-				require.NoError(t, w.inStep(t, body))
-				assert.Equal(t, 1, count)
-			}
+			require.NoError(t, w.inStep(t, counted))
+			assert.Equal(t, 1, count)
 		}
 
 		defer w.hold(t, add(row, 1))()
@@ -313,12 +311,12 @@ func TestRunInAStep(t *testing.T) {
 		assert.ErrorContains(t, err, "tm.Supports")
 		assert.Equal(t, 1, calls)
 	})
-	t.Run("reports a write that it cannot undo", func(t *testing.T) {
-		rekey := statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", w.newRow(t)))
-		err := w.inStep(t, w.run(rekey, decline))
-		assert.ErrorIs(t, err, errDeclined)
-		assert.ErrorIs(t, err, tm.ErrHeuristic)
-		assert.NotErrorIs(t, w.inStep(t, w.run(statement("UPDATE missing SET n = 1"))), tm.ErrHeuristic)
+	t.Run("refuses a write that it cannot undo", func(t *testing.T) {
+		row := w.newRow(t)
+		err := w.inStep(t, w.run(statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", row))))
+		assert.ErrorIs(t, err, datasource.ErrPrimaryKeyChanged)
+		assert.NotErrorIs(t, err, tm.ErrHeuristic)
+		assert.Equal(t, 1, w.number(t, "SELECT count(*) FROM account WHERE id = %d", row))
 	})
 	for propagation, kept := range map[tm.Propagation]int{
 		tm.Required: 0, tm.RequiresNew: 0, tm.Nested: 0, tm.Mandatory: 0, tm.Never: 0, tm.Supports: 1, tm.NotSupported: 1,
@@ -382,12 +380,12 @@ func TestStepsOnNativePgx(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := w.balance(t, row)
-			assert.NoError(t, w.inStep(t, sequence(write, w.run(write))))
-			assert.ErrorIs(t, w.inStep(t, w.run(write, decline)), errDeclined)
+			assert.NoError(t, w.inStep(t, write))
+			assert.Error(t, w.inStep(t, w.run(write, decline)))
 			rollBack := w.hold(t, add(row, 10))
 			assert.ErrorIs(t, w.inStep(t, write), qiao.ErrLockConflict)
 			rollBack()
-			assert.Equal(t, before+2, w.balance(t, row))
+			assert.Equal(t, before+1, w.balance(t, row))
 		})
 	}
 	copyRow := func(ctx context.Context, _ outbox.Execer) error {
@@ -425,8 +423,8 @@ func TestAStepContinuesAfterAnImplicitCommit(t *testing.T) {
 	w := newWorld(t, impatient("mysql", testenv.MariaDB(t)))
 	row := w.newRow(t)
 	body := w.localTx(add(row, 1), statement("CREATE TABLE IF NOT EXISTS extra (n INT)"), add(row, 1))
-	assert.NoError(t, w.inStep(t, sequence(body, w.run(body))))
-	assert.ErrorIs(t, w.inStep(t, w.run(body, decline)), tm.ErrHeuristic)
+	assert.NoError(t, w.inStep(t, body))
+	assert.ErrorIs(t, w.inStep(t, w.run(body)), datasource.ErrUnsupported)
 
 	rollBack := w.hold(t, add(row, 10))
 	assert.ErrorIs(t, w.inStep(t, body), qiao.ErrLockConflict, "the implicit commit checks the locks")
@@ -434,7 +432,7 @@ func TestAStepContinuesAfterAnImplicitCommit(t *testing.T) {
 		assert.ErrorIs(t, w.inStep(t, w.localTx(statement(text), add(row, 1))), qiao.ErrLockConflict, "%s commits nothing", text)
 	}
 	rollBack()
-	assert.Equal(t, 6, w.balance(t, row))
+	assert.Equal(t, 2, w.balance(t, row))
 }
 
 func TestAStepGetsTheResultsOfTheDriver(t *testing.T) {

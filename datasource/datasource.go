@@ -203,7 +203,7 @@ type Config struct {
 
 	// TrustedTriggers lists triggers whose effects on other rows need not be undone by a rollback, such as triggers
 	// that write an audit trail. Entries are separated by commas, and have the form "trigger", "table.trigger" or
-	// "table.*". A rollback fires these triggers too.
+	// "table.*". A rollback fires these triggers too. An entry "name()" trusts a function in the same way.
 	TrustedTriggers string
 
 	// CompareChangedOnly makes the rollback of an UPDATE compare only the columns that the UPDATE assigned or changed.

@@ -172,5 +172,5 @@ func TestDoctorNamesADefaultThatWrites(t *testing.T) {
 	e := examine(t, "pgx", testenv.PostgreSQL(t))
 	e.exec("CREATE FUNCTION next_no() RETURNS INT LANGUAGE sql AS 'UPDATE tally SET n = n + 1 RETURNING n'",
 		"CREATE TABLE invoice (id INT PRIMARY KEY, no INT DEFAULT next_no())")
-	require.Regexp(t, "NOTE +tables: the function next_no may change rows.* column no of table invoice", e.doctor(server))
+	require.Regexp(t, "invoice.*the default of the column no calls the function next_no", e.doctor(server))
 }

@@ -1,8 +1,6 @@
 package at_test
 
 import (
-	"log/slog"
-	"strings"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -81,28 +79,28 @@ func TestFunctionsThatGiveOutNumbers(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "CREATE TABLE last (id INT)", "INSERT INTO last VALUES (6)",
 		"CREATE FUNCTION next_id() RETURNS INT READS SQL DATA BEGIN UPDATE last SET id = LAST_INSERT_ID(id + 1); RETURN LAST_INSERT_ID(); END",
+		"CREATE FUNCTION next_no() RETURNS INT READS SQL DATA BEGIN UPDATE last SET id = id + 1 WHERE id > 0; RETURN (SELECT id FROM last); END",
+		"CREATE FUNCTION debit(x INT) RETURNS INT READS SQL DATA BEGIN UPDATE account SET n = n - x; RETURN next_no(); END",
 	}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
 		ctx, x := e.global()
-		e.exec(ctx, "INSERT INTO account VALUES (next_id(), 1)")
-		require.Equal(t, "7|1\n", e.dump("SELECT id, n FROM account"))
+		e.exec(ctx, "INSERT INTO account VALUES (next_id(), next_no())")
+		e.refuses(ctx, "SELECT debit(1)", "the function debit may change rows")
+		require.Equal(t, "7|8\n", e.dump("SELECT id, n FROM account"))
 		e.tc.rollback(x)
 		require.Empty(t, e.dump("SELECT id, n FROM account"))
-		require.Equal(t, "7\n", e.dump("SELECT id FROM last"))
+		require.Equal(t, "8\n", e.dump("SELECT id FROM last"))
 	})
 }
 
 // With the binary log on, MySQL makes users declare functions as DETERMINISTIC, even functions that write.
-func TestAHiddenDeterministicFunctionThatWritesIsReported(t *testing.T) {
+func TestAHiddenDeterministicFunctionThatWritesIsRefused(t *testing.T) {
 	ddl := append([]string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)"}, functionDDL(schema.MySQL)...)
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
-		var log strings.Builder
-		limited := e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER").
-			reopen(settings{config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
+		limited := e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER")
 		ctx, _ := limited.global()
-		limited.exec(ctx, "SELECT charge(5), fee(5), richest()")
-		assert.Contains(t, log.String(), "the function charge may change rows")
-		assert.Equal(t, 1, strings.Count(log.String(), "may change rows"))
+		limited.exec(ctx, "SELECT fee(5), richest()")
+		limited.refuses(ctx, "SELECT charge(5)", "the function charge may change rows")
 	})
 }
 

@@ -24,7 +24,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
-	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -244,7 +243,7 @@ func (r *Resource) probe(ctx context.Context) error {
 }
 
 // logSetupWarnings logs problems that do not prevent opening: a coordinator that lacks optional interfaces, counters that cannot
-// share their rows, schema objects that are hidden from the database user, and writes that a rollback would not undo.
+// share their rows, and schema objects that are hidden from the database user.
 func (r *Resource) logSetupWarnings(ctx context.Context, log *slog.Logger) {
 	if missing := r.source.Optional.Missing; missing != nil {
 		log.Warn("the coordinator lacks optional interfaces of package rm, so writers may fail where they would queue for a row or share it",
@@ -262,14 +261,10 @@ func (r *Resource) logSetupWarnings(ctx context.Context, log *slog.Logger) {
 		}
 
 		spots, err := r.source.Dialect.Tables().BlindSpots(ctx, s)
-		hidden, hiddenErr := meta.HiddenWrites(ctx, s, r.source.Dialect.ID())
-		for _, write := range hidden {
-			spots = append(spots, write.Hazard())
-		}
 		for _, spot := range spots {
 			log.Warn(spot.Reason, "remedy", spot.Remedy, "resource", protocol.HideCredentials(r.ID()))
 		}
-		return errors.Join(err, hiddenErr)
+		return err
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // catalogue holds the queries and functions that read the system catalogue of one kind of database. A field is empty if
@@ -26,8 +27,12 @@ type catalogue struct {
 	explainsWrites bool
 	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, tableName) ([][]any, error)
-	// functionsQuery is the query for the stored functions with a given name.
-	functionsQuery string
+	// readFunction reads the functions with a given name, and readRelation the calls that reading a view or table makes.
+	readFunction, readRelation func(context.Context, Queryer, sqlparse.Call) (Function, error)
+	// readOnlyRemedy tells the user how to declare that a function does not write.
+	readOnlyRemedy string
+	// expressionsQuery is the query of expressionHazards.
+	expressionsQuery string
 	// versionsQuery is the query of FunctionVersionOf. For each overload, it returns a text that changes with the
 	// definition, whether the body is hidden, and whether a snapshot shows a replaced definition.
 	versionsQuery string
@@ -38,10 +43,8 @@ type catalogue struct {
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
 	// allFunctionsQuery returns, for each stored function, its name, whether it is
 	// allowed to write, whether it must be assumed to write regardless of its text,
-	// and its text. callersQuery lists the schema objects that may call functions,
-	// such as views. For each, it returns the fields of Caller and a text that
-	// contains the calls.
-	allFunctionsQuery, callersQuery string
+	// and its text.
+	allFunctionsQuery string
 	// readConstraints returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
 	// row. It returns no rows if the user may not read them.
 	readConstraints func(context.Context, Queryer, tableName, *schema.Table) ([][]any, error)
@@ -51,13 +54,15 @@ type catalogue struct {
 // them, because they keep state for one Cache.
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
-		rights: mysqlRightsHazards, explainsWrites: true, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
-		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery, callersQuery: mysqlCallersQuery,
-		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
+		rights: mysqlRightsHazards, explainsWrites: true, view: readMySQLView, readFunction: readMySQLFunction, readRelation: readMySQLRelation,
+		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery,
+		readOnlyRemedy: "if it only reads, or gives out numbers, declare it READS SQL DATA",
+		bodiesQuery:    mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
 	},
 	schema.PostgreSQL: {
-		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView, functionsQuery: postgresFunctionsQuery,
-		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, callersQuery: postgresCallersQuery,
+		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView,
+		readFunction: readPostgresFunction, readRelation: readPostgresRelation, readOnlyRemedy: "if it only reads, declare it STABLE",
+		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, expressionsQuery: postgresExpressionsQuery,
 		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
 	},
 	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},

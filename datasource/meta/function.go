@@ -1,40 +1,136 @@
 package meta
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Function describes a stored function, so that the caller can decide whether it changes rows.
+// This file finds out whether a statement can run code whose effects a rollback would not undo. A statement reaches such
+// code by calling a function, or by naming a view. Either can lead to further functions and views.
+
+// Function describes what a call may do. The call is a function's name, or a relation's, which runs the calls in its
+// definition. A property is set if any overload has it.
 type Function struct {
-	// Writes is set if the function is declared to change rows, or is written in a language that AT cannot analyze.
-	// Hidden is set if the user may not read its body, and nothing in its declaration suggests that it is harmless.
-	Writes, Hidden bool
-	// Body is the function's source text, or "" if the user may not read it.
-	Body string
-	// Presumed is set if the body is hidden but the function is declared DETERMINISTIC, so that it is presumed to be
-	// harmless.
-	Presumed bool
+	// Writer names a function that may change rows.
+	Writer string
+	// Dynamic names a function that runs SQL that it builds or is given, and apart from that changes no rows.
+	Dynamic string
+	// External names a function that is not known to be harmless, and whose effects lie outside of tables, such as
+	// pg_notify, lo_put or dblink_exec.
+	External string
+	// Catches means that the function may hide an error of the functions that it runs. Sets means that it may change
+	// session settings.
+	Catches, Sets bool
+	// Calls lists the calls of a function that is allowed to write. The other fields do not cover these.
+	Calls []sqlparse.Call
+	// View is set for a view.
+	View bool
+
+	// indirect lists the relations that the definition names, and the calls of a view or of a function that is declared
+	// not to write.
+	indirect []sqlparse.Call
+	// hidden is set if the user may not read the definition, and no declaration says that it is harmless.
+	hidden bool
 }
 
-// Functions returns the stored functions with the given name whose declaration allows them to change rows. There may be
-// several, because functions can be overloaded.
-func Functions(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, function string) (all []Function, err error) {
-	query := catalogues[d].functionsQuery
-	if query == "" {
-		return nil, nil
-	}
-	rows, err := conn.Query(ctx, query, schemaName, function)
+// HiddenTest reports whether a function or view may change rows, although the user may not read its definition.
+type HiddenTest func(context.Context, sqlparse.Call) (writes bool, err error)
+
+// Inspect reads what a call may do. It caches nothing. test may be nil for a database that hides no definitions.
+func (c *Cache) Inspect(ctx context.Context, conn Queryer, call sqlparse.Call, test HiddenTest) (Function, error) {
+	f, err := c.readCall(ctx, conn, call, test)
 	if err != nil {
-		return nil, err
+		return f, err
 	}
-	for _, row := range rows {
-		r := catalogueRow{values: row}
-		all = append(all, Function{Writes: r.number(0) == 1, Hidden: r.number(1) == 1, Body: r.text(2), Presumed: r.number(3) == 1})
-		if r.err != nil {
-			return nil, r.err
+	if err := c.follow(ctx, conn, &f, f.indirect, test); err != nil {
+		return f, err
+	}
+	f.Catches = f.Catches && (f.Dynamic != "" || len(f.Calls) > 0)
+	return f, nil
+}
+
+// follow adds to f what the calls may do, directly or through further calls.
+func (c *Cache) follow(ctx context.Context, conn Queryer, f *Function, calls []sqlparse.Call, test HiddenTest) error {
+	for i := 0; i < len(calls); i++ { // calls grows as the loop finds further calls
+		if slices.Contains(calls[:i], calls[i]) {
+			continue
 		}
+		inner, err := c.readCall(ctx, conn, calls[i], test)
+		if err != nil {
+			return err
+		}
+		f.Writer = cmp.Or(f.Writer, inner.Writer)
+		f.Dynamic = cmp.Or(f.Dynamic, inner.Dynamic)
+		f.External = cmp.Or(f.External, inner.External)
+		f.Catches = f.Catches || inner.Catches
+		calls = slices.Concat(calls, inner.Calls, inner.indirect)
 	}
-	return all, nil
+	return nil
+}
+
+// readCall reads the definitions to which a call may refer, without following the calls in them.
+func (c *Cache) readCall(ctx context.Context, conn Queryer, call sqlparse.Call, test HiddenTest) (f Function, err error) {
+	switch {
+	case c.catalogue.readFunction == nil:
+	case call.Relation:
+		f, err = c.catalogue.readRelation(ctx, conn, call)
+	default:
+		f, err = c.catalogue.readFunction(ctx, conn, call)
+	}
+	if err != nil {
+		return f, err
+	}
+	if containsFold(c.trusted, call.Name+"()") {
+		return Function{Sets: f.Sets}, nil
+	}
+	if f.hidden && f.Writer == "" {
+		writes, err := test(ctx, call)
+		if writes {
+			f.Writer = call.Name
+		}
+		return f, err
+	}
+	return f, nil
+}
+
+// TrustsFunctions reports whether AcceptTriggers has named a function, whose writes AT then ignores.
+func (c *Cache) TrustsFunctions() bool {
+	return slices.ContainsFunc(c.trusted, func(name string) bool { return strings.HasSuffix(name, "()") })
+}
+
+// addIndirect adds the calls and relations of a text to f.indirect. It returns false if the text cannot be scanned.
+func (f *Function) addIndirect(d schema.Dialect, text string) (ok bool) {
+	_, calls := sqlparse.Body(d, text)
+	relations, ok := sqlparse.Relations(d, text)
+	f.indirect = slices.Concat(f.indirect, calls, relations)
+	return ok
+}
+
+// addBody adds the calls and relations of a function that is allowed to write. It reports whether the body may change rows
+// by itself.
+func (f *Function) addBody(d schema.Dialect, body string) (writes bool) {
+	writes, calls := sqlparse.Body(d, body)
+	relations, _ := sqlparse.Relations(d, body)
+	f.Calls = append(f.Calls, calls...)
+	f.indirect = append(f.indirect, relations...)
+	return writes
+}
+
+// FunctionRemedy returns the advice for a statement that is refused because the named function may change rows.
+func FunctionRemedy(d schema.Dialect, name string) string {
+	return "run its statements one by one, or, " + catalogues[d].readOnlyRemedy + "; " + trustRemedy(name)
+}
+
+// ExternalRemedy returns the advice for a statement that is refused because of Function.External.
+func ExternalRemedy(name string) string {
+	return "call it after the global commit, such as in a tm.Hook's AfterCommit; " + trustRemedy(name)
+}
+
+func trustRemedy(function string) string {
+	return "if a rollback need not undo its work, add " + function + "() to Config.TrustedTriggers"
 }

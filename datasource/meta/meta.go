@@ -367,8 +367,8 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n tableName) (
 	return t, w, nil
 }
 
-// read reads a table's definition, and adds the cache's settings for triggers and counters and the hazards of missing
-// privileges.
+// read reads a table's definition, and adds the cache's settings for triggers and counters and the hazards of called
+// functions and missing privileges.
 func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.Table, err error) {
 	if c.catalogue.readTable == nil {
 		return nil, fmt.Errorf("%v has no catalogue", c.dialect)
@@ -384,6 +384,11 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.
 	if n.readOnly {
 		return t, nil
 	}
+	callHazards, err := c.expressionHazards(ctx, conn, t)
+	if err != nil {
+		return nil, err
+	}
+	t.Leftovers = append(t.Leftovers, callHazards...)
 	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
 	t.Hazards = append(t.Hazards, rightsHazards...)
 	t.SystemColumnsDenied = slices.ContainsFunc(rightsHazards, deniesSystemColumns)

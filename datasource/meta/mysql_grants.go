@@ -82,8 +82,8 @@ func matchesLikePattern(name, pattern string) bool {
 
 // BlindSpots describes the triggers and keys that the catalogue may be
 // hiding from the connection's user. Only MySQL and MariaDB hide them. Each returned
-// schema.Hazard has a reason and a remedy. These hazards are only warnings, and do
-// not cause any statement to be refused.
+// schema.Hazard has a reason and a remedy. These hazards are only warnings. Each
+// table has its own hazards, for which statements are refused.
 func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Hazard, err error) {
 	if c.dialect != schema.MySQL {
 		return nil, nil
@@ -92,11 +92,11 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 	if err != nil {
 		return nil, err
 	}
-	if !g.has("SELECT", "*") {
+	if !g.seesAllTables() {
 		spots = append(spots, schema.Hazard{
 			Reason: "this user may not read the whole database, and cannot see the foreign keys of the other tables; " +
-				"a rollback does not restore rows that those delete or change",
-			Remedy: "grant the service's user SELECT on the database, or on every table that refers to one that it changes",
+				"AT refuses deletes and updates that these keys might extend to other rows",
+			Remedy: "grant the service's user SELECT on the whole database",
 		})
 	}
 	if g.mariaDB { // MariaDB lists triggers for every user who may write to their table.

@@ -77,16 +77,16 @@ func readMySQLHazards(ctx context.Context, conn noLimitQueryer, n tableName, t *
 		hazards = append(hazards, setNullHazards...)
 	}
 
+	g, err := readGrants(ctx, conn.Queryer, n.schema)
+	if err != nil {
+		return nil, err
+	}
 	if hasNonLocalDelete {
 		// Skip the search for hidden triggers and cascades, which counts the tables
 		// that a statement opens. This user can evidently see triggers. Hidden
 		// cascades cannot be detected, because the tables that they open cannot be
 		// distinguished from the tables that the DELETE trigger opens.
-		return hazards, nil
-	}
-	g, err := readGrants(ctx, conn.Queryer, n.schema)
-	if err != nil {
-		return nil, err
+		return hazards, suspectHiddenKeys(ctx, conn.Queryer, g, n, t, true /* onDelete */)
 	}
 	unseen, err := detectHiddenEffects(ctx, conn.Queryer, g, n, t)
 	return append(hazards, unseen...), err

@@ -18,18 +18,89 @@ import (
 
 // detectHiddenEffects looks for triggers and foreign keys that the catalogue hides
 // from this user. It adds hidden triggers to t, and returns hidden cascades as
-// hazards (reasons to refuse a statement). MariaDB may hide cascades and MySQL may
-// hide triggers, so at most one of the two searches runs.
-func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table) ([]schema.Hazard, error) {
+// hazards (reasons to refuse a statement). The counters reveal cascades on MariaDB and
+// triggers on MySQL, so at most one of the two searches runs.
+func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table) (hazards []schema.Hazard, _ error) {
 	counter := openCounter{conn: prefetching(conn), readOnly: n.readOnly}
 	switch {
 	case g.hidesCascades():
-		hazards := counter.hiddenCascades(ctx, n, t)
-		return hazards, counter.err
+		hazards = counter.hiddenCascades(ctx, n, t)
 	case g.hidesTriggers(t.Name):
 		t.Triggers = append(t.Triggers, counter.hiddenTriggers(ctx, n, t)...)
 	}
-	return nil, counter.err
+	if counter.err != nil {
+		return nil, counter.err
+	}
+	if g.mariaDB && !counter.uncounted {
+		return hazards, counter.suspectHiddenUpdates(ctx, g, n, t)
+	}
+	return hazards, suspectHiddenKeys(ctx, conn, g, n, t, true /* onDelete */)
+}
+
+// suspectHiddenKeys adds to t.Leftovers the statements that a foreign key of a hidden table could extend to its own rows: an
+// UPDATE of a unique column and, if onDelete is set, a DELETE. It adds nothing if the user sees all tables of the database.
+func suspectHiddenKeys(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table, onDelete bool) error {
+	if n.readOnly || len(t.PrimaryKey) == 0 { // AT neither updates nor deletes the rows of a table without a key.
+		return nil
+	}
+	if all, err := seesAllTables(ctx, conn, g, n); all || err != nil {
+		return err
+	}
+	h := schema.Hazard{
+		Delete: onDelete, Trigger: schema.Unseen,
+		Reason: "this user cannot see all tables of the database, so their foreign keys may delete or change rows that are not in the images",
+		Remedy: "grant this user SELECT on the whole database; " +
+			"if no hidden table refers to this table, add " + t.Name + ".* to Config.TrustedTriggers",
+	}
+	t.Leftovers = append(t.Leftovers, h)
+	h.Delete = false
+	h.Update = true
+	for _, h.Column = range uniqueColumns(t) {
+		t.Leftovers = append(t.Leftovers, h)
+	}
+	return nil
+}
+
+// uniqueColumns returns the columns of a table's unique indexes, except those of its primary key, which AT never updates.
+func uniqueColumns(t *schema.Table) (names []string) {
+	for _, key := range t.Unique {
+		for _, c := range key.Columns {
+			if c.Name != "" && !t.IsKey(c.Name) {
+				names = append(names, c.Name)
+			}
+		}
+	}
+	return names
+}
+
+// seesAllTables reports whether the catalogue shows the user the foreign keys of all tables in the database of n.
+func seesAllTables(ctx context.Context, conn Queryer, g grants, n tableName) (bool, error) {
+	if g.seesAllTables() {
+		return true, nil
+	}
+	// A proxy may refuse SHOW GRANTS, and some servers leave out roles. So test it: the server tells only a user who may
+	// read the whole database that a table is missing.
+	_, err := conn.Query(ctx, "SELECT 1 FROM "+schema.MySQL.QuoteTable(n.schema, "qiao_no_such_table"))
+	return sqlerr.NoTable(err), ignoreRefusal(err)
+}
+
+// suspectHiddenUpdates calls suspectHiddenKeys on MariaDB if an UPDATE opens other tables, although no visible foreign key acts
+// on updates.
+func (oc *openCounter) suspectHiddenUpdates(ctx context.Context, g grants, n tableName, t *schema.Table) error {
+	columns := uniqueColumns(t)
+	if len(columns) == 0 || g.seesAllTables() || len(t.Cascades(columns)) > 0 {
+		return nil
+	}
+	table := schema.MySQL.QuoteTable(n.schema, n.table)
+	opened := oc.countOpenedTables(ctx, "SELECT 1 FROM "+table, "UPDATE "+table+" SET "+schema.MySQL.Quote(columns[0])+" = NULL")
+	if oc.err != nil || opened[1] <= opened[0] {
+		return oc.err
+	}
+	return suspectHiddenKeys(ctx, oc.conn, g, n, t, false /* onDelete */)
+}
+
+func (g grants) seesAllTables() bool {
+	return slices.ContainsFunc([]string{"SELECT", "INSERT", "UPDATE", "REFERENCES"}, func(privilege string) bool { return g.has(privilege, "*") })
 }
 
 func (g grants) hidesCascades() bool {
@@ -44,6 +115,8 @@ type openCounter struct {
 	err  error
 	// readOnly is set if the session cannot explain writes. All counts are then unknown.
 	readOnly bool
+	// uncounted is set if a count is unknown, because a proxy has spread the statements over several sessions.
+	uncounted bool
 	// countsTriggers is set if the server has separate counters for tables with triggers, as MySQL does from 9.1 on.
 	// sawTriggers is set if these counters have increased.
 	countsTriggers, sawTriggers bool
@@ -169,6 +242,7 @@ func (oc *openCounter) measure(ctx context.Context, statements []string) []int64
 		increase := func(name string) int64 { return after[name] - before[name] }
 		// Com_show_status counts this session's SHOW STATUS statements, so it must
 		// have grown by exactly one.
+		oc.uncounted = oc.uncounted || increase("Com_show_status") != 1
 		if increase("Com_show_status") == 1 { // otherwise a pool or a proxy has used several sessions
 			counts[i] = increase("Table_open_cache_hits") + increase("Table_open_cache_misses")
 			_, oc.countsTriggers = after["Table_open_cache_triggers_hits"]

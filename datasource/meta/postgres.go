@@ -15,7 +15,7 @@ func postgresPrefetchQueries(quoted, oid string) []request {
 	reads := []request{{postgresTableQuery, []any{quoted}}, {postgresRightsQuery, []any{quoted}}}
 	for _, query := range []string{
 		postgresColumnQuery, postgresKeyQuery, postgresUniqueQuery, postgresReferencesQuery, postgresNotValidQuery, postgresPolicyQuery,
-		postgresTriggerQuery, postgresRuleQuery,
+		postgresTriggerQuery, postgresRuleQuery, postgresExpressionsQuery,
 	} {
 		reads = append(reads, request{query, []any{oid}})
 	}

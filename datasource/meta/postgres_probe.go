@@ -33,6 +33,12 @@ const (
 	// postgresReferring matches the tables that reference c. It finds them through the triggers that each foreign key
 	// has on the referenced table, because pg_trigger is indexed by table.
 	postgresReferring = `ANY (ARRAY(SELECT tgconstrrelid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `))`
+	// postgresCalled matches the functions that the defaults, constraints and policies of c call, except built-in ones.
+	postgresCalled = `ANY (ARRAY(SELECT d.refobjid FROM (SELECT tableoid, oid FROM pg_catalog.pg_attrdef WHERE adrelid = c.oid
+		UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_constraint WHERE conrelid = ` + postgresIndexed + ` AND contype = 'c'
+		UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_policy WHERE polrelid = c.oid) AS o (class, id),
+		LATERAL (SELECT refobjid FROM pg_catalog.pg_depend WHERE classid = o.class AND objid = o.id
+			AND refclassid = 'pg_catalog.pg_proc'::regclass OFFSET 0) AS d))`
 )
 
 // postgresParts are the parts of the indicator. The indicator of a table c includes only the parts whose condition
@@ -56,6 +62,8 @@ var postgresOwnParts = []postgresPart{
 var postgresOtherParts = []postgresPart{
 	{"EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal)", postgresVersions +
 		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `)))`},
+	{"EXISTS (SELECT FROM pg_catalog.pg_proc WHERE probin IS NULL AND oid = " + postgresCalled + ")", // probin names a C library
+		postgresVersions + `pg_proc AS x WHERE oid = ` + postgresCalled + `)`},
 	{"c.relhasrules", postgresVersions + `pg_rewrite AS x WHERE ev_class = c.oid)`},
 	{"c.relrowsecurity", postgresVersions + `pg_policy AS x WHERE polrelid = c.oid)`},
 	{"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND NOT convalidated)",

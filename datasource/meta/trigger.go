@@ -31,8 +31,8 @@ type trigger struct {
 // only the row that fired them. The caller must then check for each change whether the triggers in
 // [schema.Table.Triggers] allow it to be undone.
 //
-// trusted is a comma-separated list of "trigger", "table.trigger" and "table.*". AcceptTriggers must be called before
-// the cache is used.
+// trusted is a comma-separated list of "trigger", "table.trigger", "table.*" and "function()". AcceptTriggers must be
+// called before the cache is used.
 func (c *Cache) AcceptTriggers(trusted string) {
 	c.trusted = strings.Split(trusted, ",")
 	for i, name := range c.trusted {
@@ -60,6 +60,7 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 	t.Hazards = slices.DeleteFunc(t.Hazards, func(h schema.Hazard) bool {
 		return h.Trigger != "" && (local[h.Trigger] || trusts(h.Trigger))
 	})
+	t.Leftovers = slices.DeleteFunc(t.Leftovers, func(h schema.Hazard) bool { return h.Trigger != "" && trusts(h.Trigger) })
 }
 
 // triggerHazards returns the hazards that a table's triggers cause. It also updates t. It marks the columns that

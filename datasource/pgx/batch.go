@@ -51,7 +51,7 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	// pgx does not expose whether a batch begins a transaction, except through the Tx method of its results.
 	beginsTx := pgx.FailedBatchResults(b, nil).Tx() != nil
 	if scope.Tolerant && (beginsTx || controlsTx) {
-		if err := co.exec.Bypass(ctx, scope, "a batch that begins a transaction"); err != nil {
+		if err := co.exec.Bypass(ctx, "a batch that begins a transaction"); err != nil {
 			return nil, err
 		}
 		scope = exec.Scope{}

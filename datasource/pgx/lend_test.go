@@ -15,7 +15,7 @@ import (
 // The job queue River calls Tx.Conn to read the connection's settings before each statement. That must not make the
 // transaction fail.
 func TestLibraryReadsTheConfig(t *testing.T) {
-	s := newShop(t, datasource.Config{}, nil)
+	s := newShop(t, datasource.Config{TrustedTriggers: "pg_notify()"}, nil)
 	const enqueue = `WITH jobs AS (SELECT unnest($1::text[]) AS name) INSERT INTO item (name) SELECT name FROM jobs
 		ON CONFLICT (name) DO UPDATE SET stock = item.stock RETURNING item.name, xmax != 0 AS duplicate`
 	for _, joins := range []bool{false, true} {

@@ -129,6 +129,9 @@ type Table struct {
 	Rising []string
 	// Hazards lists the reasons why some changes of the table cannot be undone.
 	Hazards []Hazard
+	// Leftovers lists the reasons why some changes may have side effects that a rollback would leave behind. Unlike
+	// Hazards, they do not affect the table's own rows, and matter only in a global transaction.
+	Leftovers []Hazard
 }
 
 // FullName returns the name that identifies the table in lock keys and row images. As in Java, it is "schema.table", or
@@ -223,6 +226,8 @@ type Hazard struct {
 	Insert, Update, Delete bool
 	// Column, if not empty, limits Update to statements that assign this column.
 	Column string
+	// Default limits Insert and Update to statements that use the default value of Column.
+	Default bool
 	// Trigger names the trigger that causes the hazard, if the user can lift the hazard by declaring that trigger
 	// trusted.
 	Trigger string

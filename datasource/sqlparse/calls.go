@@ -16,7 +16,11 @@ import (
 // out of range.
 
 // Call names a function that a statement calls, with its schema if that is given.
-type Call struct{ Schema, Name string }
+type Call struct {
+	Schema, Name string
+	// Relation is set for the name of a table or view. Reading a view calls the functions in its query.
+	Relation bool
+}
 
 // keywordsAndBuiltins is the set of words that can precede a parenthesis without being a user-defined function: keywords, and the
 // most common built-in functions.
@@ -41,6 +45,9 @@ func IsFrequent(name string) bool { return keywordsAndBuiltins[name] }
 // followed by a column list, as in INSERT INTO t (a, b), does not count as a call.
 func (s *source) calls() (calls []Call) {
 	for i := range s.tokens {
+		if s.procedural && s.word(i, "NOTIFY") && s.beginsCommand(i) {
+			calls = append(calls, Call{Name: "pg_notify"}) // The statement does the same as this function.
+		}
 		name, ok := s.name(i)
 		if !ok || !s.punct(i+1, '(') {
 			continue
@@ -121,6 +128,8 @@ func (s *source) writes() bool {
 type Procedural struct {
 	// OnlyExecutes is set if no statement in the body can change rows, except for the dynamic SQL of EXECUTE.
 	OnlyExecutes bool
+	// ChangesSchema is set if the body has DDL, and creates no temporary table that the DDL might concern.
+	ChangesSchema bool
 	// Catches is set if the body has an exception handler.
 	Catches bool
 }
@@ -133,7 +142,12 @@ func ProceduralOf(body string) Procedural {
 		return Procedural{Catches: true}
 	}
 	p := Procedural{OnlyExecutes: true}
+	usesTemporary := false
 	for i := range s.tokens {
+		usesTemporary = usesTemporary || s.word(i, "TEMP", "TABLE") || s.word(i, "TEMPORARY", "TABLE")
+		if s.isOneOf(i, schemaWords) && s.beginsCommand(i) {
+			p.ChangesSchema = true
+		}
 		if p.OnlyExecutes && !s.word(i, "EXECUTE") && s.writesAt(i) {
 			p.OnlyExecutes = false
 		}
@@ -141,7 +155,19 @@ func ProceduralOf(body string) Procedural {
 			p.Catches = true
 		}
 	}
+	p.ChangesSchema = p.ChangesSchema && !usesTemporary
 	return p
+}
+
+// schemaWords are the keywords that begin PostgreSQL's statements which change the schema or a materialized view.
+var schemaWords = []string{"CREATE", "ALTER", "DROP", "GRANT", "REVOKE", "REASSIGN", "REFRESH", "IMPORT"}
+
+// beginsCommand reports whether token i is the first keyword of a statement in a function's body, and not a variable or column
+// of that name.
+func (s *source) beginsCommand(i int) bool {
+	_, followedByName := s.name(i + 1)
+	mayBegin := i == 0 || s.punct(i-1, ';') || s.isOneOf(i-1, []string{"BEGIN", "THEN", "ELSE", "LOOP"})
+	return mayBegin && followedByName && !s.isOneOf(i+1, []string{"END", "ELSE", "WHEN"})
 }
 
 // quotedQuery matches the start of a query inside an ordinary or dollar-quoted string literal.
@@ -165,8 +191,7 @@ func (s *source) writesAt(i int) bool {
 
 // isCopyFrom reports whether the word COPY at token i begins a statement "COPY [schema.]table [(columns)] FROM".
 func (s *source) isCopyFrom(i int) bool {
-	beginsStatement := i == 0 || s.punct(i-1, ';') || s.isOneOf(i-1, []string{"BEGIN", "THEN", "ELSE", "LOOP"})
-	if !beginsStatement || s.word(i+1, "END") {
+	if !s.beginsCommand(i) {
 		return false
 	}
 	w := walker{source: s, at: i + 2}

@@ -11,12 +11,12 @@ import (
 
 func TestCalls(t *testing.T) {
 	for query, want := range map[string][]Call{
-		"SELECT count(*), Take(5) FROM t WHERE id IN (1, 2)":                    {{"", "take"}},
-		`SELECT shop."Take"(give(1))`:                                           {{"shop", "Take"}, {"", "give"}},
-		"SELECT shop.update(5)":                                                 {{"shop", "update"}},
-		"INSERT INTO take (a, b) VALUES (give(1), 2)":                           {{"", "give"}},
-		"INSERT INTO shop.take (a) SELECT * FROM rows_of(1) AS x(a)":            {{"", "rows_of"}},
-		"WITH gone AS (DELETE FROM t RETURNING id) SELECT take(id) FROM gone":   {{"", "take"}},
+		"SELECT count(*), Take(5) FROM t WHERE id IN (1, 2)":                    {{Name: "take"}},
+		`SELECT shop."Take"(give(1))`:                                           {{Schema: "shop", Name: "Take"}, {Name: "give"}},
+		"SELECT shop.update(5)":                                                 {{Schema: "shop", Name: "update"}},
+		"INSERT INTO take (a, b) VALUES (give(1), 2)":                           {{Name: "give"}},
+		"INSERT INTO shop.take (a) SELECT * FROM rows_of(1) AS x(a)":            {{Name: "rows_of"}},
+		"WITH gone AS (DELETE FROM t RETURNING id) SELECT take(id) FROM gone":   {{Name: "take"}},
 		"UPDATE t SET a = 'take(1)' /* take(2) */ WHERE (a, b) IN ((1, 2))":     nil,
 		"SELECT * FROM t WHERE a = any($1) AND b = coalesce(c, now()) LIMIT $2": nil,
 	} {
@@ -41,5 +41,5 @@ func TestBodiesOfFunctions(t *testing.T) {
 		assert.Equal(t, writes, got, body)
 	}
 	_, calls := Body(schema.MySQL, "RETURN shop.give(`take`(x))")
-	assert.Equal(t, []Call{{"shop", "give"}, {"", "take"}}, calls)
+	assert.Equal(t, []Call{{Schema: "shop", Name: "give"}, {Name: "take"}}, calls)
 }

@@ -26,6 +26,8 @@ type Facts struct {
 	ChangesSession bool
 	// UsesInsertID is set if the statement reads or sets MySQL's LAST_INSERT_ID.
 	UsesInsertID bool
+	// UsesDefault is set if the statement contains the keyword DEFAULT.
+	UsesDefault bool
 	// SetsSQLMode is set for a SET statement that mentions MySQL's sql_mode.
 	SetsSQLMode bool
 }
@@ -63,6 +65,7 @@ func (s *source) facts(kind Kind) Facts {
 		if s.isName(i, "last_insert_id") {
 			f.UsesInsertID = true
 		}
+		f.UsesDefault = f.UsesDefault || s.word(i, "DEFAULT")
 		if s.isName(i, "sql_mode") && s.word(0, "SET") {
 			f.SetsSQLMode = true
 		}

@@ -49,6 +49,9 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		return nil, err
 	}
 	st := &Statement{Params: src.params, Shuffled: src.shuffled, Calls: src.calls()}
+	if !src.isOneOf(0, []string{"SHOW", "EXPLAIN", "DESCRIBE", "DESC", "LOCK", "FETCH", "MOVE", "DROP"}) {
+		st.Relations = src.relations()
+	}
 	if len(src.namedParams) > 0 {
 		st.Names = make([]string, src.params)
 		for name, number := range src.namedParams {

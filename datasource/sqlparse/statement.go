@@ -119,6 +119,9 @@ type Statement struct {
 	Shuffled bool
 	// Calls lists the functions that the statement calls, except for the most common built-in functions.
 	Calls []Call
+	// Relations lists the names that may refer to tables or views. It is empty for a statement such as SHOW, which
+	// reads no rows.
+	Relations []Call
 	Facts
 
 	// Where, OrderBy and Limit are the clauses of an UPDATE, DELETE or SELECT … FOR UPDATE, without their keywords. AT

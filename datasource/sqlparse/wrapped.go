@@ -79,7 +79,8 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	wrapped.Queries = append(wrapped.Queries, main)
 	w.setStandaloneDeletes(wrapped, ctes)
 
-	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: wrapped, Returns: main.Changes == nil || main.Changes[0].Returns}
+	st := &Statement{Params: src.params, Calls: src.calls(), Relations: src.relations(), Wrapped: wrapped}
+	st.Returns = main.Changes == nil || main.Changes[0].Returns
 	for _, q := range wrapped.Queries {
 		if q.Changes != nil {
 			st.Kind = q.Changes[0].Kind
@@ -91,6 +92,11 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 		return nil, nil
 	}
 	st.Facts = src.facts(st.Kind)
+	for _, q := range wrapped.Queries {
+		for _, change := range q.Changes {
+			change.UsesDefault = st.UsesDefault
+		}
+	}
 	return st, nil
 }
 

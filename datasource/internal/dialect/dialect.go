@@ -97,29 +97,14 @@ type Catalog interface {
 // Scratch runs work in a transaction on another connection.
 type Scratch func(ctx context.Context, work func(Session) error) error
 
-// Function describes the behavior of the stored functions that have a given name. A property is set if any overload has
-// it.
+// Function describes the behavior of the functions, or of the view, with a given name.
 type Function struct {
-	// Writes means that the function may change rows.
-	Writes bool
-	// Dynamic means that the function runs SQL that it builds or is given, and apart from that changes no rows. It is
-	// set only by a dialect that implements ReadOnlyRunner. Catches means that the function may hide an error from its
-	// caller.
-	Dynamic, Catches bool
+	meta.Function
 	// Reads means that the function may read tables. The executor sets this field,
 	// and only if the data source protects its queries.
 	Reads bool
 	// Effects is filled in by the executor, and only if it chooses how to protect each query.
 	meta.Effects
-	// Suspect means that the function may write although it is declared not to. Programs use such functions to issue
-	// sequence numbers, so AT only reports the call and does not refuse it.
-	Suspect bool
-	// Sets means that the function may change session settings.
-	Sets bool
-	// Calls lists the functions that this function calls.
-	Calls []sqlparse.Call
-	// Remedy tells the user how to declare that the function does not write.
-	Remedy string
 }
 
 // Settings reads the state of an application's session. If a database does not have a given setting, the method returns

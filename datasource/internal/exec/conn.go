@@ -68,6 +68,7 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 		scope, err = c.enterTolerant(ctx, scope, query)
 	}
 	c.noteLoad(ctx, scope, query)
+	c.session.NoteTemporary(query, scope.XID)
 	if !scope.Protected() {
 		c.lastWrite = nil
 		c.followManualControl(query)
@@ -148,7 +149,7 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch session.Fetch) (result Result, err error) {
 	c.session.ServesWrite = plan.Writes(r.Parsed)
 	if scope.Tolerant {
-		r = c.inlineRowCount(scope, r)
+		r = c.inlineRowCount(r)
 	}
 	call, calls, err := c.prepareCall(ctx, scope, r)
 	call.Fetch = fetch
@@ -280,7 +281,7 @@ func (c *Conn) Lend(ctx context.Context, work func() error) error {
 		return err
 	}
 	if scope.Tolerant {
-		if err := c.Bypass(ctx, scope, "work on the driver's own connection"); err != nil {
+		if err := c.Bypass(ctx, "work on the driver's own connection"); err != nil {
 			return err
 		}
 	} else if scope.XID != "" {

@@ -13,7 +13,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
-	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -107,7 +106,6 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
 	e.Notes = append(e.Notes, step.CascadeNotes(ctx)...)
-	e.Notes = append(e.Notes, c.hiddenWriteNotes(ctx, query+" "+strings.Join(e.Tables, " "))...)
 	e.Locks = step.OtherLocks()
 	stages, outline, err := step.Outline()
 	e.Strategy = strings.Join(stages, ", then ")
@@ -152,22 +150,4 @@ func (c *Conn) adviseCounters(ctx context.Context, p plan.Plan, e *Explanation) 
 		e.Counters = advice
 		e.CounterCondition = ext.CounterCondition
 	}
-}
-
-// hiddenWriteNotes returns a note for each function that may change rows and that is called implicitly by an object named
-// in text, for example by a view or a table's column default.
-func (c *Conn) hiddenWriteNotes(ctx context.Context, text string) (notes []string) {
-	hidden, err := meta.HiddenWrites(ctx, c.session.Catalog(), c.dialect.ID())
-	if err != nil {
-		return []string{"it is unknown whether defaults or views call functions that change rows: " + err.Error()}
-	}
-	for _, write := range hidden {
-		write.Callers = slices.DeleteFunc(write.Callers, func(caller meta.Caller) bool {
-			return !sqlparse.Mentions(c.dialect.ID(), c.session.QuoteMode(), text, caller.Name)
-		})
-		if len(write.Callers) > 0 {
-			notes = append(notes, write.Hazard().Reason)
-		}
-	}
-	return notes
 }

@@ -20,7 +20,7 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 	if c.tx != nil && c.tx.state.Failed() {
 		return schemacheck.Calls{}, nil
 	}
-	return c.source.schemas.CheckCalls(ctx, &c.session, st, c.tx == nil && !scope.LocksOnly /* autocommit */)
+	return c.source.schemas.CheckCalls(ctx, &c.session, st, !scope.LocksOnly /* global */, c.tx != nil /* inTx */)
 }
 
 // executeDetectingWrites runs a statement that calls stored functions which may

@@ -14,17 +14,16 @@ var rowCountCall = regexp.MustCompile(`(?is)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|
 
 // asksAboutLastWrite reports whether st calls a function such as MySQL's ROW_COUNT, which would describe one of the
 // statements that AT has sent after c.lastWrite.
-func (c *Conn) asksAboutLastWrite(scope Scope, st *sqlparse.Statement) bool {
-	afterUndoRecord := c.tx == nil && !scope.LocksOnly
+func (c *Conn) asksAboutLastWrite(st *sqlparse.Statement) bool {
 	return c.lastWrite != nil && slices.ContainsFunc(st.Calls, func(call sqlparse.Call) bool {
-		return c.dialect.LastStatementFunction(strings.ToLower(call.Name), afterUndoRecord) != ""
+		return c.dialect.LastStatementFunction(strings.ToLower(call.Name), false /* autocommit */) != ""
 	})
 }
 
 // inlineRowCount replaces the calls that ask for the row count of c.lastWrite by their value. If that fails, it returns
 // r, which is then refused.
-func (c *Conn) inlineRowCount(scope Scope, r Request) Request {
-	if !c.asksAboutLastWrite(scope, r.Parsed) {
+func (c *Conn) inlineRowCount(r Request) Request {
+	if !c.asksAboutLastWrite(r.Parsed) {
 		return r
 	}
 	count, err := c.lastWrite.RowsAffected()

@@ -20,8 +20,7 @@ import (
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
 		global := Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
-		global.Tolerant = xid.BranchType(ctx) == xid.TypeSaga && !global.Repeatable()
-		if global.Tolerant && s.detectsDeadlocks() {
+		if xid.BranchType(ctx) == xid.TypeSaga && !global.Repeatable() && s.detectsDeadlocks() {
 			global.LongWait = s.SagaWait
 		}
 		return global

@@ -26,7 +26,8 @@ import (
 
 // Programs choose sagas and TCC for work that AT cannot handle, such as stored procedures. So the scope of such work is
 // tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning. An
-// obstacle is the reason why a statement cannot be protected.
+// obstacle is the reason why a statement cannot be protected. A Run in such work is a global transaction, and is not
+// tolerant.
 
 var (
 	errManualControl = errors.New("a statement such as BEGIN or LOCK TABLES controls its transaction; use BeginTx")
@@ -38,15 +39,15 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 	if c.tx != nil && c.tx.state.Failed() { // The executor knows which statements may still run.
 		return scope, nil
 	}
-	if scope.LocksOnly && sqlctx.IsBookkeeping(ctx) {
+	if sqlctx.IsBookkeeping(ctx) {
 		return Scope{}, nil
 	}
-	needed, obstacle := c.needsExecutor(ctx, scope, query)
+	needed, obstacle := c.needsExecutor(ctx, query)
 	if needed {
 		return scope, c.lockDatabaseFirst()
 	}
 	if obstacle != nil && c.tx != nil && c.commitsByText(query) {
-		if err := c.tx.beforeTextCommit(ctx, query); err != nil {
+		if err := c.tx.beforeTextCommit(ctx); err != nil {
 			return Scope{}, err
 		}
 	}
@@ -55,13 +56,13 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 		c.session.MayEnd()
 	}
 	if obstacle != nil && c.mayWrite(query) {
-		c.reportBypass(ctx, scope, c.summarize(query), obstacle)
+		c.reportBypass(ctx, c.summarize(query), obstacle)
 	}
 	return Scope{}, c.session.Flush(ctx)
 }
 
 // needsExecutor reports whether AT can protect a text, and has anything to do for it.
-func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (needed bool, obstacle error) {
+func (c *Conn) needsExecutor(ctx context.Context, query string) (needed bool, obstacle error) {
 	if c.tx == nil && c.ManuallyControlled() {
 		return false, errManualControl
 	}
@@ -87,10 +88,10 @@ func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (ne
 			return false, errors.New("its text also sets sql_mode")
 		case st.Savepoint.Verb != 0 && c.tx == nil:
 			return false, errManualControl
-		case scope.LocksOnly && st.Kind == sqlparse.SelectForUpdate && c.source.Optional.Disconnected():
+		case st.Kind == sqlparse.SelectForUpdate && c.source.Optional.Disconnected():
 			continue // A write that follows is still checked.
 		}
-		needed = needed || !scope.LocksOnly || plan.Protected(st) || st.Savepoint.Verb != 0 || c.asksAboutLastWrite(scope, st)
+		needed = needed || plan.Protected(st) || st.Savepoint.Verb != 0 || c.asksAboutLastWrite(st)
 	}
 	return needed, nil
 }
@@ -109,13 +110,10 @@ func (c *Conn) commitsByText(query string) bool {
 
 // beforeTextCommit must be called before a text commits the transaction. It checks the locks of the changes so far,
 // which no rollback can undo afterwards.
-func (t *Tx) beforeTextCommit(ctx context.Context, query string) error {
+func (t *Tx) beforeTextCommit(ctx context.Context) error {
 	if !t.journal.Keys().Empty() {
 		if err := t.locks.AwaitChangedFree(ctx); err != nil {
 			return fmt.Errorf("check the global locks before a statement that commits: %w", err)
-		}
-		if scope := t.state.Scope(); !scope.LocksOnly {
-			t.conn.reportBypass(ctx, scope, t.conn.summarize(query), errEndedByText)
 		}
 	}
 	t.journal = journal.New(&t.conn.source.Config)
@@ -138,7 +136,7 @@ func (c *Conn) lockDatabaseFirst() error {
 // prepareCall.
 func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.Call, unproven, err error) (result Result, _ error) {
 	r := call.Request
-	if err != nil && c.asksAboutLastWrite(scope, r.Parsed) { // Its result would be wrong.
+	if err != nil && c.asksAboutLastWrite(r.Parsed) { // Its result would be wrong.
 		return result, err
 	}
 	c.lastWrite = nil
@@ -148,7 +146,7 @@ func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.
 	if err == nil && plan.Writes(r.Parsed) {
 		c.lastWrite = result.Summary
 	}
-	if !c.tolerates(scope, call, err) || (c.tx != nil && c.tx.state.Failed()) {
+	if !c.tolerates(call, err) || (c.tx != nil && c.tx.state.Failed()) {
 		return result, err
 	}
 
@@ -159,7 +157,7 @@ func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.
 		c.tx.recordError(err, false /* changed */)
 	}
 	if err == nil && (plan.Writes(r.Parsed) || len(r.Parsed.Calls) > 0) {
-		c.reportBypass(ctx, scope, c.summarize(r.SQL), obstacle)
+		c.reportBypass(ctx, c.summarize(r.SQL), obstacle)
 	}
 	return result, err
 }
@@ -173,12 +171,12 @@ func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call
 	if t == nil || t.state.Failed() || !plan.Writes(call.Request.Parsed) {
 		return c.dispatch(ctx, scope, call, unproven)
 	}
-	if scope.LocksOnly && t.journal.Overflow != nil { // This bounds the memory of a bulk load.
+	if t.journal.Overflow != nil { // This bounds the memory of a bulk load.
 		return Result{}, t.journal.Overflow
 	}
 	if t.state.Restartable() {
 		result, err := c.dispatch(ctx, scope, call, unproven)
-		if c.tolerates(scope, call, err) && t.state.Failed() {
+		if c.tolerates(call, err) && t.state.Failed() {
 			_ = t.restart(noWait) // After an error, the transaction stays failed.
 		}
 		return result, err
@@ -200,24 +198,24 @@ func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call
 		if t.ranUnknownText && sqlerr.MySQLNumber(err) == mysqlNoSavepoint {
 			// A procedure has ended the transaction, so the write has committed by itself, as on the plain driver.
 			t.endedByText = true
-			c.reportBypass(ctx, scope, c.summarize(call.Request.SQL), errEndedByText)
+			c.reportBypass(ctx, c.summarize(call.Request.SQL), errEndedByText)
 			return result, nil
 		}
 		t.recordError(err, true /* changed */)
 		return result, err
 	}
-	if c.tolerates(scope, call, err) {
+	if c.tolerates(call, err) {
 		_ = t.state.Reset(checkpoint.Discard(ctx)) // After an error, the transaction stays failed.
 	}
 	return result, err
 }
 
 // tolerates reports whether a statement that has failed with err should run unprotected.
-func (c *Conn) tolerates(scope Scope, call strategy.Call, err error) bool {
+func (c *Conn) tolerates(call strategy.Call, err error) bool {
 	if errors.Is(err, rm.ErrUnavailable) {
-		return scope.LocksOnly && !plan.Writes(call.Request.Parsed)
+		return !plan.Writes(call.Request.Parsed)
 	}
-	return c.isObstacle(err) || (scope.LocksOnly && errors.Is(err, sidepool.ErrUnavailable))
+	return c.isObstacle(err) || errors.Is(err, sidepool.ErrUnavailable)
 }
 
 // isObstacle reports whether err may be due to the limits of AT, so that the plain driver may accept the statement.
@@ -243,20 +241,15 @@ func (c *Conn) summarize(query string) string {
 }
 
 // Bypass must be called before an adapter passes work of a tolerant scope straight to the driver.
-func (c *Conn) Bypass(ctx context.Context, scope Scope, work string) error {
-	c.reportBypass(ctx, scope, work, sqlparse.ErrUnsupported)
+func (c *Conn) Bypass(ctx context.Context, work string) error {
+	c.reportBypass(ctx, work, sqlparse.ErrUnsupported)
 	return c.session.Flush(ctx)
 }
 
-// reportBypass warns once of an unprotected write, and tells its global transaction, if it has one.
-func (c *Conn) reportBypass(ctx context.Context, scope Scope, statement string, obstacle error) {
-	scope.Caller.MarkIrreversible()
+// reportBypass warns once of an unprotected write.
+func (c *Conn) reportBypass(ctx context.Context, statement string, obstacle error) {
 	message := "a callback such as a saga step or TCC function writes without regard to global locks, and can block another transaction's rollback"
 	remedy := "pass a context of datasource.WithGlobalLocks to refuse such a write, or of datasource.WithoutGlobalLocks if no AT transaction changes its rows"
-	if !scope.LocksOnly {
-		message = "a Run in a saga step makes a write that its rollback cannot undo"
-		remedy = "undo it in the step's compensation, or use the propagation tm.RequiresNew to refuse such a write"
-	}
 	if c.source.warnedStatements.update(message+statement, true /* member */) {
 		return
 	}

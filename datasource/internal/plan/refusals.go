@@ -31,6 +31,9 @@ func (in Input) checkWrite(t Target) error {
 	if err := t.CheckUndoable(); err != nil {
 		return err
 	}
+	if err := t.CheckLeftovers(); err != nil && !in.LocksOnly {
+		return err
+	}
 	for i, name := range st.Set {
 		// Assigning a constant or an argument to a key column is allowed here,
 		// because only the rows' current values show whether it changes the key. The
@@ -84,7 +87,14 @@ func (t Target) CheckUndoable() error {
 			return err
 		}
 	}
-	for _, h := range t.Table.Hazards {
+	return t.checkHazards(t.Table.Hazards)
+}
+
+// CheckLeftovers refuses a change with side effects that a rollback would leave behind.
+func (t Target) CheckLeftovers() error { return t.checkHazards(t.Table.Leftovers) }
+
+func (t Target) checkHazards(hazards []schema.Hazard) error {
+	for _, h := range hazards {
 		if t.meetsHazard(h) {
 			return sqlparse.Refuse("table "+t.Table.Name+": "+h.Reason, h.Remedy)
 		}
@@ -95,6 +105,9 @@ func (t Target) CheckUndoable() error {
 // meetsHazard reports whether the statement makes the kind of change that a hazard of the table applies to.
 func (t Target) meetsHazard(h schema.Hazard) bool {
 	st := t.Statement
+	if h.Default {
+		return t.usesDefault(h.Column)
+	}
 	if h.Insert && st.Kind == sqlparse.Insert {
 		return true
 	}
@@ -106,6 +119,33 @@ func (t Target) meetsHazard(h schema.Hazard) bool {
 	replacesReferencedRows := st.Conflict == sqlparse.Replace && len(t.Table.References) > 0
 	updates := st.Kind == sqlparse.Update || st.Conflict == sqlparse.Change || replacesReferencedRows
 	return h.Update && updates && (h.Column == "" || containsFold(st.Set, h.Column))
+}
+
+// usesDefault reports whether the statement may evaluate the default value of a column.
+func (t Target) usesDefault(column string) bool {
+	st := t.Statement
+	isColumn := func(name string) bool { return strings.EqualFold(name, column) }
+	if i := slices.IndexFunc(st.Set, isColumn); i >= 0 {
+		// The parser takes the right side of SET (a, b) = (1, DEFAULT) for one expression.
+		if kind := st.SetTo[i].Kind; kind == sqlparse.ValueDefault || (kind == sqlparse.ValueExpr && st.UsesDefault) {
+			return true
+		}
+	}
+	if st.Kind != sqlparse.Insert {
+		return false
+	}
+	columns, rows := st.Columns, st.Rows
+	if rows == nil && st.Listed != nil {
+		rows = st.Listed.Rows
+	}
+	if columns == nil && rows != nil {
+		columns = t.Table.InsertColumns()
+	}
+	i := slices.IndexFunc(columns, isColumn)
+	if i < 0 || (rows == nil && st.UsesDefault) {
+		return true
+	}
+	return slices.ContainsFunc(rows, func(row []sqlparse.Value) bool { return i >= len(row) || row[i].Kind == sqlparse.ValueDefault })
 }
 
 // checkCTE refuses a change that the WritableCTE strategy cannot record. That

@@ -85,22 +85,12 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	if err != nil {
 		return nil, fmt.Errorf("read the user's privileges: %w", err)
 	}
-	// A hidden write is a stored function that may change rows and is called
-	// indirectly, for example by a column default or a view. An error in reading
-	// hidden writes or routines does not stop the survey. The first such error is
-	// returned at the end.
-	hidden, firstReadErr := meta.HiddenWrites(ctx, conn, d)
-	for _, write := range hidden {
-		spots = append(spots, write.Hazard())
-	}
 	for _, spot := range spots {
 		findings = append(findings, Finding{Found: spot.Reason, Remedy: spot.Remedy})
 	}
-	routines, err := refusedRoutines(ctx, conn, d)
+	// An error in reading the routines does not stop the survey. It is returned at the end.
+	routines, firstReadErr := refusedRoutines(ctx, conn, d)
 	findings = append(findings, routines...)
-	if firstReadErr == nil {
-		firstReadErr = err
-	}
 
 	// A database may have thousands of tables, and the loop below needs each table
 	// only once. So the catalogue's cache is cleared after every lookup, and does
@@ -148,6 +138,11 @@ func tableFindings(table *schema.Table) (findings []Finding) {
 	}
 	for _, h := range table.Hazards {
 		findings = append(findings, refusalFinding("refuses", table.Name, h))
+	}
+	for _, h := range table.Leftovers {
+		if h.Trigger != schema.Unseen { // The blind spots report hidden foreign keys once for all tables.
+			findings = append(findings, refusalFinding("may refuse", table.Name, h))
+		}
 	}
 	for _, trigger := range table.Triggers {
 		// A rollback undoes an INSERT with a DELETE, and a DELETE with an INSERT. A

@@ -28,71 +28,71 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
 }
 
-// Function inspects the stored functions that call may refer to, because AT cannot
-// undo changes that a function makes. If a function's body is hidden from the user,
-// it asks the server whether the function writes. scratch runs that test in a
+// Function inspects the stored function or the view that call may refer to, because AT cannot undo the changes that it
+// makes. If a definition is hidden from the user, it asks the server whether the code writes. scratch runs that test in a
 // transaction on another connection.
 func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
-	f := dialect.Function{Remedy: "if it only reads, or gives out numbers, declare it READS SQL DATA"}
-	overloads, err := meta.Functions(ctx, q, schema.MySQL, call.Schema, call.Name)
-	for _, overload := range overloads {
-		writes, calls := sqlparse.Body(schema.MySQL, overload.Body)
-		if overload.Hidden && !overload.Writes {
-			writes, err = d.probeHiddenFunction(ctx, q, scratch, call)
-			if sqlerr.Transient(err) { // After a refusal, a query or a saga's step would run unprotected.
-				return f, wrap.NotRepeatable(err)
-			}
-			if err != nil {
-				return f, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the function's text to this user, "+
-					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
-			}
+	f, err := d.Tables().Inspect(ctx, q, call, func(ctx context.Context, hidden sqlparse.Call) (bool, error) {
+		writes, err := d.probeHidden(ctx, q, scratch, hidden)
+		switch {
+		case err == nil:
+			return writes, nil
+		case sqlerr.Transient(err): // After a refusal, a query or a saga's step would run unprotected.
+			return false, wrap.NotRepeatable(err)
+		case hidden.Relation && sqlerr.Denied(err): // The user may only write to the view, or the statement fails too.
+			return false, nil
 		}
-		// The body is hidden, but the function is declared DETERMINISTIC, so it is
-		// presumed harmless. If it may write after all, it is only marked as
-		// suspect, which leads to a warning instead of a refusal.
-		if overload.Presumed && !overload.Writes {
-			mayWrite, probeErr := d.probeHiddenFunction(ctx, q, scratch, call)
-			f.Suspect = mayWrite || probeErr != nil
+		remedy := meta.FunctionRemedy(schema.MySQL, hidden.Name)
+		if hidden.Relation {
+			remedy = "GRANT SHOW VIEW on it to this user"
 		}
-		f.Writes = f.Writes || writes || overload.Writes
-		f.Calls = append(f.Calls, calls...)
-	}
-	return f, err
+		return false, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the text of "+hidden.Name+" to this user, "+
+			"and did not say whether it changes rows", remedy), wrap.NotRepeatable(err))
+	})
+	return dialect.Function{Function: f}, err
 }
 
-// probeTimeout is the timeout for probeHiddenFunction. Its query may wait for a migration that in turn waits for the caller's
+// probeTimeout is the timeout for probeHidden. Its query may wait for a migration that in turn waits for the caller's
 // local transaction.
 const probeTimeout = 15 * time.Second
 
-// probeHiddenFunction reports whether a function whose source is hidden from the user may change rows. It finds out without
-// running the function, by selecting it with WHERE FALSE in a read-only transaction. Before a statement runs, the
+// probeHidden reports whether a function or view whose source is hidden from the user may change rows. It finds out without
+// running the code, by selecting it with WHERE FALSE in a read-only transaction. Before a statement runs, the
 // server opens all tables that its functions could use, and a read-only transaction fails if a table is opened for
 // writing.
-func (d *Dialect) probeHiddenFunction(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (bool, error) {
-	rows, err := q.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
-		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
-		call.Schema, call.Name)
-	if err != nil {
-		return true, err
+func (d *Dialect) probeHidden(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (bool, error) {
+	selected, err := d.selectList(ctx, q, call)
+	if err != nil || selected == "" {
+		return true, err // The code cannot be tested, so assume that it writes.
 	}
-	if len(rows) == 0 {
-		return true, nil // The function cannot be tested, so assume that it writes.
-	}
-	name := d.QuoteTable(dialect.Text(rows[0][0]), call.Name)
-	// There is one row for the function's result, and one for each parameter.
-	args := strings.Join(slices.Repeat([]string{"NULL"}, len(rows)-1), ", ")
-
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err = scratch(ctx, func(s dialect.Session) error {
 		if _, err := s.Exec(ctx, "START TRANSACTION READ ONLY"); err != nil {
 			return err
 		}
-		_, err := s.Query(ctx, "SELECT "+name+"("+args+") FROM DUAL WHERE FALSE")
+		_, err := s.Query(ctx, "SELECT "+selected+" WHERE FALSE")
 		return err
 	})
 	if sqlerr.ReadOnly(err) {
 		return true, nil
 	}
 	return false, err
+}
+
+// selectList returns the text between SELECT and WHERE of a query that uses a function or view. It returns "" if the
+// function's parameters are hidden.
+func (d *Dialect) selectList(ctx context.Context, q meta.Queryer, call sqlparse.Call) (string, error) {
+	if call.Relation {
+		return "1 FROM " + d.QuoteTable(call.Schema, call.Name), nil
+	}
+	rows, err := q.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
+		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
+		call.Schema, call.Name)
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	// There is one row for the function's result, and one for each parameter.
+	args := strings.Join(slices.Repeat([]string{"NULL"}, len(rows)-1), ", ")
+	return d.QuoteTable(dialect.Text(rows[0][0]), call.Name) + "(" + args + ") FROM DUAL", nil
 }

@@ -2,11 +2,9 @@ package postgres
 
 import (
 	"context"
-	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/meta"
-	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -17,26 +15,10 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return len(rows) > 0, err
 }
 
-// setStatement matches SET and RESET in a function's body.
-var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
-
-// Function inspects the stored functions that call may refer to, because AT cannot
-// undo changes that a function makes. A property is set if any overload has it. If a
-// body could write only through dynamic SQL (EXECUTE), the function is Dynamic
-// instead of Writes. Such a function may also change session settings (Sets).
-func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
-	f := dialect.Function{Remedy: "if it only reads, declare it STABLE", Sets: call.Name == "set_config"}
-	overloads, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
-	for _, overload := range overloads {
-		writes, calls := sqlparse.Body(schema.PostgreSQL, overload.Body)
-		body := sqlparse.ProceduralOf(overload.Body)
-		f.Writes = f.Writes || overload.Writes || (writes && !body.OnlyExecutes)
-		f.Dynamic = f.Dynamic || (writes && body.OnlyExecutes)
-		f.Catches = f.Catches || body.Catches
-		f.Calls = append(f.Calls, calls...)
-		f.Sets = f.Sets || f.Dynamic || setStatement.MatchString(overload.Body)
-	}
-	return f, err
+// Function inspects the functions or the view that call may refer to, because AT cannot undo the changes that they make.
+func (d *Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
+	f, err := d.Tables().Inspect(ctx, q, call, nil)
+	return dialect.Function{Function: f}, err
 }
 
 var _ dialect.ReadOnlyRunner = (*Dialect)(nil)

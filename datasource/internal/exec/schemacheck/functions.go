@@ -1,6 +1,7 @@
 package schemacheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,10 +24,16 @@ const (
 	maxFunctions = 4096
 )
 
-// functionCache caches the effects of stored functions, such as whether they change rows.
+// functionCache caches the effects of functions and views, such as whether they change rows.
 type functionCache struct {
 	mu    sync.Mutex
-	known map[sqlparse.Call]cachedFunction
+	known map[functionKey]cachedFunction
+}
+
+type functionKey struct {
+	sqlparse.Call
+	// path is the session's role and search path, which resolve the name of a relation. It is "" for a function.
+	path string
 }
 
 type cachedFunction struct {
@@ -42,26 +49,26 @@ func (f *functionCache) clear() {
 	clear(f.known)
 }
 
-func (f *functionCache) get(call sqlparse.Call) (_ cachedFunction, found bool) {
+func (f *functionCache) get(key functionKey) (_ cachedFunction, found bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	cached, found := f.known[call]
+	cached, found := f.known[key]
 	return cached, found && time.Since(cached.readAt) < functionTTL
 }
 
-func (f *functionCache) put(call sqlparse.Call, function cachedFunction) {
+func (f *functionCache) put(key functionKey, function cachedFunction) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.known == nil || len(f.known) >= maxFunctions { // a full cache is simply emptied
-		f.known = map[sqlparse.Call]cachedFunction{}
+		f.known = map[functionKey]cachedFunction{}
 	}
-	f.known[call] = function
+	f.known[key] = function
 }
 
-// NoteError must be called with the error of each statement. The cache takes a missing function for a built-in one, and
-// must forget that before a migration creates the function.
+// NoteError must be called with the error of each statement. The cache takes a missing function for a built-in one, and a
+// missing view for a table. It must forget that before a migration creates them.
 func (c *Cache) NoteError(err error) {
-	if sqlerr.NoFunction(err) {
+	if sqlerr.NoFunction(err) || sqlerr.NoTable(err) {
 		c.functions.clear()
 	}
 }
@@ -69,7 +76,7 @@ func (c *Cache) NoteError(err error) {
 // Function returns the effects of a called function. It reads them from the catalogue, and caches them for functionTTL.
 // A migration can replace a stored function, so its version is checked once in each call of the application.
 func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
-	cached, found := c.functions.get(call)
+	cached, found := c.functions.get(functionKey{Call: call})
 	if found && (cached.version == "" || cached.checkedAt.After(s.CallBegan)) {
 		return cached.Function, nil
 	}
@@ -82,7 +89,7 @@ func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.
 	}
 	if found && version == cached.version {
 		cached.checkedAt = now
-		c.functions.put(call, cached)
+		c.functions.put(functionKey{Call: call}, cached)
 		return cached.Function, nil
 	}
 
@@ -90,12 +97,31 @@ func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.
 	if err != nil {
 		return function, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}
-	alreadyWarned := found && cached.Suspect
-	if function.Suspect && !alreadyWarned {
-		s.Source.Warnings.WarnContext(ctx, "the function "+call.Name+" may change rows, which a rollback does not restore",
-			"remedy", "run its statements one by one, or, "+function.Remedy)
+	c.functions.put(functionKey{Call: call}, cachedFunction{Function: function, version: version, readAt: now, checkedAt: now})
+	return function, nil
+}
+
+// relation returns the effects of reading a table or view. A view is inspected again after readCheckInterval, because a
+// migration can replace it or its functions.
+func (c *Cache) relation(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
+	path, err := s.ReadPath(ctx)
+	if errors.Is(err, sqlparse.ErrUnsupported) { // The session uses another database, whose names are not cached.
+		return s.Dialect.Function(ctx, s, s.Source.Side.Try, call)
 	}
-	c.functions.put(call, cachedFunction{Function: function, version: version, readAt: now, checkedAt: now})
+	if err != nil {
+		return dialect.Function{}, err
+	}
+	key := functionKey{call, path}
+	cached, found := c.functions.get(key)
+	if found && (!cached.View || s.CallBegan.Sub(cached.readAt) < readCheckInterval) {
+		return cached.Function, nil
+	}
+	now := time.Now()
+	function, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
+	if err != nil {
+		return function, fmt.Errorf("find out which functions %s calls: %w", call.Name, err)
+	}
+	c.functions.put(key, cachedFunction{Function: function, readAt: now})
 	return function, nil
 }
 
@@ -147,14 +173,13 @@ type Calls struct {
 	Set bool
 }
 
-// CheckCalls inspects the functions that a statement calls, and the functions that
-// these call in turn. It refuses the statement if a function changes rows, because a
-// rollback would not undo that. It also refuses a function that reports on the
-// previous statement, such as ROW_COUNT, since that statement may be one of AT's
-// own.
+// CheckCalls inspects the functions that a statement calls, directly or through views and other functions. It refuses the
+// statement if a function changes rows, or has other effects that a rollback would not undo. It also refuses a function
+// that reports on the previous statement, such as ROW_COUNT, since that statement may be one of AT's own.
 //
-// autocommit is true if the statement will be a branch by itself.
-func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse.Statement, autocommit bool) (found Calls, _ error) {
+// global is true if the statement belongs to a global transaction, and inTx if a local transaction is open.
+func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse.Statement, global, inTx bool) (found Calls, _ error) {
+	autocommit := global && !inTx // The statement will be a branch by itself.
 	for _, call := range st.Calls {
 		if instead := s.Dialect.LastStatementFunction(strings.ToLower(call.Name), autocommit); instead != "" {
 			return Calls{}, sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
@@ -163,23 +188,36 @@ func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse
 
 	var anyDynamicSQL, anyCatches bool
 	calls := st.Calls // grows as the loop finds nested calls
+	if global && len(calls) == 0 {
+		calls = st.Relations
+	} else if global {
+		calls = slices.Concat(calls, st.Relations)
+	}
 	for i := 0; i < len(calls); i++ {
-		f, err := c.Function(ctx, s, calls[i])
+		inspect := c.Function
+		if calls[i].Relation {
+			inspect = c.relation
+		}
+		f, err := inspect(ctx, s, calls[i])
 		notInspected := isUntested(s, err)
 		if err != nil && !notInspected {
 			return Calls{}, err
 		}
-		if f.Writes || f.Dynamic || notInspected {
-			found.Unproven = sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
-				"run its statements one by one, or, "+f.Remedy)
+		if global && f.External != "" {
+			return Calls{}, sqlparse.Refuse(describeCall(calls[i], f.External)+" may have effects that a rollback cannot undo", meta.ExternalRemedy(f.External))
+		}
+		if f.Writer != "" || f.Dynamic != "" || notInspected {
+			culprit := cmp.Or(f.Writer, f.Dynamic, calls[i].Name)
+			found.Unproven = sqlparse.Refuse(describeCall(calls[i], culprit)+" may change rows that are not in the images",
+				meta.FunctionRemedy(s.Dialect.ID(), culprit))
 		}
 
 		// Only a plain query may run dynamic SQL, and only if no function has an exception handler. A handler would
 		// mistake a refused write for an ordinary failure, and hide it.
-		anyDynamicSQL = anyDynamicSQL || f.Dynamic
+		anyDynamicSQL = anyDynamicSQL || f.Dynamic != ""
 		anyCatches = anyCatches || f.Catches
 		dynamicAllowed := st.Kind == sqlparse.Read && !anyCatches
-		if f.Writes || (anyDynamicSQL && !dynamicAllowed) {
+		if f.Writer != "" || (anyDynamicSQL && !dynamicAllowed) {
 			return Calls{}, found.Unproven
 		}
 
@@ -191,4 +229,15 @@ func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse
 		}
 	}
 	return found, nil
+}
+
+// describeCall names the function culprit for an error message, together with the call through which a statement reaches it.
+func describeCall(call sqlparse.Call, culprit string) string {
+	switch {
+	case call.Name != culprit:
+		return "the function " + culprit + ", which " + call.Name + " calls,"
+	case call.Relation: // The view's query is hidden.
+		return "the view " + culprit
+	}
+	return "the function " + culprit
 }

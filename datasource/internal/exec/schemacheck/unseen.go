@@ -60,39 +60,17 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	if err != nil {
 		return err
 	}
-	var unexpected string // a table with unexpected writes that no foreign key can have caused
 	for t, counts := range after {
 		written := counts.Plus(-1, u.before[t]) // the difference between the two counts
 		if written.Rows == 0 || known[t.Name] || known[t.Root] {
 			continue
 		}
-		if u.mayCascade && written.Rows > written.Inserted { // a foreign key can cause updates and deletes
+		mayBeCascade := u.mayCascade && written.Rows > written.Inserted // a foreign key can cause updates and deletes
+		if mayBeCascade || !s.Dialect.Tables().TrustsFunctions() {      // a trusted function may write any table
 			return u.migrationError(t.Name)
 		}
-		unexpected = t.Name
 	}
-	if unexpected == "" {
-		return nil
-	}
-	return u.checkUnexpectedWrite(ctx, s, unexpected)
-}
-
-// checkUnexpectedWrite handles an unexpected write to otherTable. It returns nil if the known schema calls a function
-// that writes, which would explain the write. Otherwise it reports a migration.
-func (u *UnseenWrites) checkUnexpectedWrite(ctx context.Context, s *session.Session, otherTable string) error {
-	hidden, err := meta.HiddenWrites(ctx, s.Catalog(), s.Dialect.ID())
-	if err != nil {
-		return err
-	}
-	isKnown := func(caller meta.Caller) bool {
-		return slices.ContainsFunc(u.Tables, func(t *schema.Table) bool { return t.Name == caller.Name })
-	}
-	for _, write := range hidden {
-		if slices.ContainsFunc(write.Callers, isKnown) {
-			return nil
-		}
-	}
-	return u.migrationError(otherTable)
+	return nil
 }
 
 // migrationError returns the error for a statement that has changed otherTable because of a recent migration.

@@ -20,6 +20,9 @@ type Settings struct {
 	// hasTemporary is true if the application may have created temporary tables, which hide other tables of the same
 	// name.
 	hasTemporary bool
+	// scratchOwners holds the XID of the global transaction that has created each temporary table, by the table's name in
+	// lower case; see NoteTemporary.
+	scratchOwners map[string]string
 	// customized is true if the application may have changed a setting or variable,
 	// so that another connection cannot run its queries. It is tracked only under
 	// the setting CommittedReads.

@@ -195,7 +195,11 @@ func (s *Step) lookupUndoableChild(ctx context.Context, key schema.Reference, ch
 	if err != nil {
 		return nil, err
 	}
-	return table, plan.Target{Table: table, Statement: change}.CheckUndoable()
+	target := plan.Target{Table: table, Statement: change}
+	if err := target.CheckLeftovers(); err != nil && !s.LocksOnly {
+		return table, err
+	}
+	return table, target.CheckUndoable()
 }
 
 // lookupChild returns the child table of a foreign key, which is the table that holds the referring rows.

@@ -45,6 +45,10 @@ func (s *Step) lookupRelation(ctx context.Context, name plan.Name) (r plan.Relat
 		if err != nil {
 			return r, err
 		}
+		if r.Temporary && !s.LocksOnly && plan.Writes(s.Statement) && !s.Session.IsScratch(name.Table, s.State.Scope().XID) {
+			return r, sqlparse.Refuse("a change of the temporary table "+name.Table+", which is older than the global transaction, "+
+				"and which a rollback cannot restore", "create it in the global transaction if it is scratch space; otherwise use an ordinary table")
+		}
 		if r.Temporary {
 			return r, nil
 		}

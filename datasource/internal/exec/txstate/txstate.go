@@ -24,7 +24,7 @@ type Scope struct {
 	// they are locked in the database.
 	LocksOnly bool
 	// Tolerant marks the work of a saga step or a TCC function, which may use any SQL. A statement that AT cannot
-	// protect runs unprotected, with a warning, instead of being refused.
+	// protect runs unprotected, with a warning, instead of being refused. It implies LocksOnly.
 	Tolerant bool
 	// LongWait, unless it is zero, replaces the data source's wait in the lock queue.
 	LongWait time.Duration
@@ -39,7 +39,7 @@ func (s Scope) Protected() bool { return s != Scope{} }
 func (s Scope) Repeatable() bool { return s.Caller.Repeatable() }
 
 // Callback reports whether the work respects global locks only because it is a saga step, a TCC function or the like.
-func (s Scope) Callback() bool { return s.LocksOnly && s.Tolerant }
+func (s Scope) Callback() bool { return s.Tolerant }
 
 // Kind distinguishes the application's own transactions from the transactions that AT begins for autocommit calls.
 type Kind uint8
