@@ -65,7 +65,12 @@ func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 	if hasMaxConns && !c.inner.stateful {
 		c.inner.stateful = c.exec.LeavesState(query)
 	}
-	return c.exec.Enter(ctx, query)
+	epoch := c.inner.epoch
+	scope, err := c.exec.Enter(ctx, query)
+	if c.inner.epoch != epoch && setsSQLMode.MatchString(query) {
+		c.inner.modeEpoch = c.inner.epoch
+	}
+	return scope, err
 }
 
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {

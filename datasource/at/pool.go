@@ -22,7 +22,9 @@ type physicalConn struct {
 	// epoch counts the calls of ForgetPrepared. A statement from an earlier epoch was prepared under different session
 	// settings.
 	epoch int
-	conn  driver.Conn
+	// modeEpoch is the epoch that began with the latest change of MySQL's sql_mode.
+	modeEpoch int
+	conn      driver.Conn
 	// pgx is the underlying pgx connection, or nil for other drivers.
 	pgx *pgx.Conn
 	// tracesQueriesOnly is true if the pgx connection has a tracer that would miss the statements of a batch.

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"database/sql/driver"
+	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -146,6 +148,10 @@ func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.
 			return exec.Result{}, err
 		}
 	}
+	if !scope.Tolerant && s.hasOtherMode() {
+		return exec.Result{}, sqlparse.Refuse("a statement that was prepared before sql_mode changed, and whose text depends on that mode",
+			"set sql_mode in the DSN, or prepare the statement again")
+	}
 	s.conn.inner.runningStmt = s
 	defer func() { s.conn.inner.runningStmt = nil }()
 	return s.conn.exec.Execute(ctx, scope, exec.Request{
@@ -156,4 +162,16 @@ func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.
 		// own queries.
 		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch,
 	})
+}
+
+var (
+	setsSQLMode = regexp.MustCompile(`(?is)\bSET\b.*\bsql_mode\s*:?=`)
+	// dependsOnSQLMode matches the syntax whose meaning ANSI_QUOTES, NO_BACKSLASH_ESCAPES and PIPES_AS_CONCAT change.
+	dependsOnSQLMode = regexp.MustCompile(`["\\]|\|\|`)
+)
+
+// hasOtherMode reports whether the server may read the prepared statement differently from AT's queries for its rows, which
+// repeat parts of its text under the current sql_mode.
+func (s *stmt) hasOtherMode() bool {
+	return s.inner != nil && s.epoch < s.conn.inner.modeEpoch && plan.Protected(s.parsed) && dependsOnSQLMode.MatchString(s.query)
 }

@@ -2,22 +2,13 @@ package qiaopgx
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"io"
-	"regexp"
-	"runtime"
-	"slices"
-	"sync"
+	"net"
 	"sync/atomic"
 	"time"
-	"weak"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -35,20 +26,15 @@ const beginTimeout = 30 * time.Second
 var errBypassed = sqlparse.Refuse("a statement on the connection of Tx.Conn, which a global rollback would not undo",
 	"use the methods of the pgx.Tx")
 
-// Conn returns the underlying pgx connection. In a global transaction, sending anything on that connection makes all
-// later statements and Commit fail.
+// Conn returns the underlying pgx connection. In a global transaction, sending anything on that connection fails, and so
+// do all later statements and Commit.
 func (t *tx) Conn() *pgx.Conn {
 	c := t.conn
 	conn := t.conn.checkout.conn
 	if conn == nil || c.tx == nil || c.tx.inner != t.inner { // The transaction has ended.
 		return nil
 	}
-	if found, ok := taps.Load(weak.Make(conn.PgConn().Frontend())); ok {
-		c.tap = found.(*tap)
-	} else { // A hook has replaced BuildFrontend, so there is no real tap. Assume that the connection gets used.
-		c.tap = new(tap)
-		c.tap.used.Store(true)
-	}
+	c.tap = tapOf(conn.PgConn().Conn())
 	c.reclaim()
 	defer c.lend()
 	ctx, cancel := context.WithTimeout(context.Background(), beginTimeout)
@@ -93,8 +79,7 @@ func (c *Conn) reclaim() {
 	}
 
 	var reason error = errBypassed
-	// If no transaction is open any more, the application has ended it on the lent
-	// connection.
+	// If no transaction is open any more, the application has ended it on a connection whose tap is hidden.
 	if co := &c.checkout; co.conn.PgConn().TxStatus() == txStatusIdle {
 		reason = fmt.Errorf("%w: it was ended without an undo record, so check its rows: %w", wrap.ErrOutcomeUnknown, reason)
 		xid, _ := co.exec.BoundXID()
@@ -103,88 +88,57 @@ func (c *Conn) reclaim() {
 	c.tx.inner.Abandon(reason)
 }
 
-// tap sits between a connection's protocol frontend and its socket, and records whether there is traffic while the
-// connection is lent.
+// tap wraps a connection's socket, below TLS. It records whether the application sends anything while the connection is
+// lent, and refuses that in a global transaction.
 type tap struct {
-	r io.Reader
-	w io.Writer
-	// lent is set while the application may use the connection directly. used is set if there was traffic during that
+	net.Conn
+	// lent is set while the application may use the connection directly. used is set if it has written during that
 	// time. inGlobalTx is set if the connection is in a global transaction.
 	lent, used, inGlobalTx atomic.Bool
 }
 
-// taps maps a weak pointer to each frontend to the frontend's tap. The tap cannot be stored in the connection, because
-// pgx builds the frontend before it passes the connection to any hook.
-var taps sync.Map
-
-// withTap wraps build, so that each new frontend reads and writes through a tap.
-func withTap(build pgconn.BuildFrontendFunc) pgconn.BuildFrontendFunc {
-	return func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		t := &tap{r: r, w: w}
-		frontend := build(t, t)
-		var key any = weak.Make(frontend)
-		taps.Store(key, t)
-		runtime.AddCleanup(frontend, taps.Delete, key)
-		return frontend
+// withTap returns a hook for pgxpool's BeforeConnect that calls hook, which may be nil, and then adds a tap to the dialer.
+func withTap(hook func(context.Context, *pgx.ConnConfig) error) func(context.Context, *pgx.ConnConfig) error {
+	return func(ctx context.Context, config *pgx.ConnConfig) error {
+		if hook != nil {
+			if err := hook(ctx, config); err != nil {
+				return err
+			}
+		}
+		dial := config.DialFunc
+		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			socket, err := dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &tap{Conn: socket}, nil
+		}
+		return nil
 	}
 }
 
-// Read records traffic too, because pgx writes some messages straight to the socket. Only their responses pass through
-// the tap.
-func (t *tap) Read(p []byte) (int, error) {
-	if t.lent.Load() {
-		t.used.Store(true)
+// tapOf returns the tap of a connection's socket. If a wrapper without a method NetConn hides the tap, it returns a stand-in
+// that counts as used.
+func tapOf(socket net.Conn) *tap {
+	switch s := socket.(type) {
+	case *tap:
+		return s
+	case interface{ NetConn() net.Conn }: // such as tls.Conn
+		return tapOf(s.NetConn())
 	}
-	return t.r.Read(p)
+	standIn := new(tap)
+	standIn.used.Store(true)
+	return standIn
 }
 
-// Write records traffic. In a global transaction, it also refuses statements that would end the local transaction,
-// because a rollback must be able to undo everything that was sent. pgx closes the connection after this error.
+// Write refuses the application's messages in a global transaction. They would have no images, and might commit AT's
+// changes without an undo record. pgx closes the connection after this error.
 func (t *tap) Write(p []byte) (int, error) {
 	if t.lent.Load() {
 		t.used.Store(true)
-		if t.inGlobalTx.Load() && endsTransaction(p) {
+		if t.inGlobalTx.Load() {
 			return 0, errBypassed
 		}
 	}
-	return t.w.Write(p)
-}
-
-// endingVerb matches the verb of a statement that ends a transaction. It does not match ROLLBACK TO SAVEPOINT.
-var endingVerb = regexp.MustCompile(`^(COMMIT|END|ABORT|PREPARE TRANSACTION)\b|^ROLLBACK( WORK| TRANSACTION)?( AND|$)`)
-
-// endsTransaction reports whether a sequence of protocol messages contains a Query or Parse message whose SQL ends the
-// transaction.
-func endsTransaction(messages []byte) bool {
-	const header = 5 // one byte for the type, and four for the length, which counts itself
-	for len(messages) >= header {
-		end := 1 + int(binary.BigEndian.Uint32(messages[1:]))
-		if end < header || end > len(messages) {
-			break
-		}
-		if sql, ok := messageSQL(messages[0], messages[header:end]); ok {
-			verbs, _ := sqlparse.Verbs(schema.PostgreSQL, sql)
-			if slices.ContainsFunc(verbs, endingVerb.MatchString) {
-				return true
-			}
-		}
-		messages = messages[end:]
-	}
-	return false
-}
-
-// messageSQL returns the SQL of a Query or Parse message. ok is false for other messages, and for a malformed
-// body.
-func messageSQL(messageType byte, body []byte) (sql string, ok bool) {
-	switch messageType {
-	case 'Q':
-		var query pgproto3.Query
-		err := query.Decode(body)
-		return query.String, err == nil
-	case 'P':
-		var parse pgproto3.Parse
-		err := parse.Decode(body)
-		return parse.Query, err == nil
-	}
-	return "", false
+	return t.Conn.Write(p)
 }

@@ -44,16 +44,16 @@ func TestNoWriteEscapesThroughTxConn(t *testing.T) {
 	const write = "UPDATE item SET stock = 0"
 	before := s.items()
 	for name, work := range map[string]func(context.Context, pgx.Tx, *pgx.Conn){
-		"first": func(ctx context.Context, _ pgx.Tx, c *pgx.Conn) { s.ok(c.Exec(ctx, write)) },
+		"first": func(ctx context.Context, _ pgx.Tx, c *pgx.Conn) { assert.Error(t, errOf(c.Exec(ctx, write))) },
 		"after a query": func(ctx context.Context, tx pgx.Tx, c *pgx.Conn) {
 			require.NoError(t, tx.QueryRow(ctx, "SELECT 1").Scan(nil))
-			s.ok(c.Exec(ctx, write))
+			assert.Error(t, errOf(c.Exec(ctx, write)))
 			assert.ErrorIs(t, errOf(tx.Exec(ctx, take, 1)), datasource.ErrUnsupported)
 		},
 		"with open rows": func(ctx context.Context, tx pgx.Tx, c *pgx.Conn) {
 			rows, _ := tx.Query(ctx, take+" RETURNING id", 1)
 			defer rows.Close()
-			s.ok(c.Exec(ctx, write))
+			assert.Error(t, errOf(c.Exec(ctx, write)))
 		},
 		"in the source of a copy": func(ctx context.Context, tx pgx.Tx, c *pgx.Conn) {
 			_, _ = tx.CopyFrom(ctx, pgx.Identifier{"item"}, []string{"name"},
@@ -62,7 +62,7 @@ func TestNoWriteEscapesThroughTxConn(t *testing.T) {
 		"a batch of pgconn": func(ctx context.Context, _ pgx.Tx, c *pgx.Conn) {
 			var b pgconn.Batch
 			b.ExecParams(write, nil, nil, nil, nil)
-			s.ok(c.PgConn().ExecBatch(ctx, &b).ReadAll())
+			assert.Error(t, errOf(c.PgConn().ExecBatch(ctx, &b).ReadAll()))
 		},
 		"a transaction of its own": func(ctx context.Context, _ pgx.Tx, c *pgx.Conn) {
 			assert.Error(t, pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error { return errOf(tx.Exec(ctx, write)) }))
@@ -83,8 +83,9 @@ func TestNoWriteEscapesThroughTxConn(t *testing.T) {
 	}), datasource.ErrMismatch, "it cannot join after a write that AT has not seen")
 }
 
-func TestCommitThroughTxConnIsReported(t *testing.T) {
+func TestCommitThroughTxConnIsRefused(t *testing.T) {
 	s := newShop(t, datasource.Config{}, nil)
+	before := s.items()
 	err := s.global(func(ctx context.Context) error {
 		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
 			s.ok(tx.Exec(ctx, take, 1))
@@ -93,6 +94,6 @@ func TestCommitThroughTxConnIsReported(t *testing.T) {
 			return errOf(tx.Conn().PgConn().ExecBatch(ctx, &b).ReadAll())
 		})
 	})
-	assert.ErrorIs(t, err, datasource.ErrOutcomeUnknown)
-	assert.NotErrorIs(t, err, pgx.ErrTxCommitRollback)
+	assert.ErrorIs(t, err, datasource.ErrUnsupported)
+	assert.Equal(t, before, s.items())
 }

@@ -67,7 +67,7 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	// already been applied to the pgx pool.
 	cfg.Dialect = datasource.PostgreSQL
 	cfg.MaxConns = 0
-	config.ConnConfig.BuildFrontend = withTap(config.ConnConfig.BuildFrontend)
+	config.BeforeConnect = withTap(config.BeforeConnect)
 	inner, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	if err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)

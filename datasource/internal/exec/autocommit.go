@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // autocommit runs work in a new local transaction and commits it. It serves calls that the application makes outside of
@@ -22,6 +23,9 @@ import (
 // transaction, if any, and may shorten the wait so that it ends before the calling
 // service times out.
 func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, work func(*Tx) error) error {
+	if c.manual.began && kind != txstate.AutocommitQuery && !scope.Tolerant {
+		return sqlparse.Refuse("a statement after the text BEGIN, whose transaction AT would commit early", "use BeginTx")
+	}
 	s := c.source
 	call := autocommitCall{conn: c, kind: kind, scope: scope, work: work}
 	// Qiao's coordinator delays its response until it grants the rows. Other coordinators respond at once, so they must

@@ -94,6 +94,7 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	if nested && (c.tx.state.Scope().Protected() || scope.Protected()) {
 		return nil, wrap.ErrWithin
 	}
+	c.manual.began = false // The end of this transaction also ends one that the text BEGIN has begun.
 	t := c.newTx(txstate.Explicit, scope)
 	t.options = options
 	t.joinable = !nested && xid.Owner(ctx) == ""

@@ -3,10 +3,14 @@ package pipeline
 import (
 	"context"
 	"database/sql/driver"
+	"regexp"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
 )
+
+// doubleByteCharset matches the option of a DSN that selects a character set in which the driver escapes arguments wrongly.
+var doubleByteCharset = regexp.MustCompile(`(?i)[?&](charset|collation)=(big5|cp932|gb18030|gbk|sjis)`)
 
 // NewMySQL returns a connector for go-sql-driver/mysql whose connections implement Pipeline. If cfg enables compression
 // or sets a small packet limit, they are plain connections of the driver instead.
@@ -15,9 +19,12 @@ import (
 // reject an application's text with several statements, unless cfg.MultiStatements allows it.
 func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	adjusted := cfg.Clone()
-	// Do not pipeline with compression, because the driver then logs a warning for each additional result of a text.
 	options := cfg.FormatDSN()
 	options = options[strings.LastIndex(options, "/"):]
+	if doubleByteCharset.MatchString(options) && !cfg.MultiStatements { // A text with several statements cannot be prepared.
+		adjusted.InterpolateParams = false
+	}
+	// Do not pipeline with compression, because the driver then logs a warning for each additional result of a text.
 	compresses := strings.Contains(options, "compress=true")
 	hasSmallPackets := cfg.MaxAllowedPacket > 0 && cfg.MaxAllowedPacket < minPacket
 	pipelines := !compresses && !hasSmallPackets
@@ -39,7 +46,7 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 		pipelines:            pipelines,
 		allowMultiStatements: cfg.MultiStatements,
 		foundRows:            cfg.ClientFoundRows,
-		format:               formatOf(cfg),
+		format:               formatOf(adjusted),
 		quota:                new(statementQuota),
 	}, err
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
@@ -26,6 +27,25 @@ func (c *cascade) record(ctx context.Context) error {
 		return err
 	}
 	return c.lockNewPrimaryKeys(ctx)
+}
+
+// checkRollbackCascades refuses the statement if SQLite's foreign keys are on for the application's connection only. A rollback
+// relies on them to give rows their old primary keys back.
+func (c *cascade) checkRollbackCascades(ctx context.Context) error {
+	s := c.step
+	if s.caps.RowLocks || s.LocksOnly {
+		return nil
+	}
+	var act bool
+	err := s.Session.Source.Side.Do(ctx, func(own *sidepool.Session) (err error) {
+		act, err = s.dialect.ForeignKeysAct(ctx, own)
+		return err
+	})
+	if err == nil && !act {
+		return sqlparse.Refuse("a foreign key changes primary keys, but foreign keys are off for the connections of a rollback",
+			"turn them on in the DSN, not with a PRAGMA statement")
+	}
+	return err
 }
 
 // recordRows reads the rows of the cascade again and records their changes. It records the tables farthest from the
@@ -50,6 +70,9 @@ func (c *cascade) recordRows(ctx context.Context) error {
 		var goneErr error
 		if c.onlyUpdates { // the missing rows have new primary keys
 			goneErr = recorder.Record(set.table, d.deleted, image.Image{})
+			if goneErr == nil && len(d.deleted.Rows) > 0 {
+				goneErr = c.checkRollbackCascades(ctx)
+			}
 		} else { // deleted rows are recorded after all updates
 			deleted = append(deleted, rowSet{table: set.table, rows: d.deleted})
 		}
