@@ -133,7 +133,7 @@ func TestStepsControlTheirConnections(t *testing.T) {
 		}
 
 		defer w.hold(t, add(row, 1))()
-		assert.ErrorIs(t, w.inStep(t, onOneConn(byText, add(row, 1))), qiao.ErrLockConflict, "the check resumes after ROLLBACK")
+		assert.ErrorIs(t, w.inStep(t, onOneConn(statement("BEGIN"), statement("ROLLBACK"), add(row, 1))), qiao.ErrLockConflict)
 		assert.ErrorIs(t, w.inStep(t, statement("UPDATE account SET id = id + 1000")), qiao.ErrLockConflict)
 		assert.ErrorIs(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error {
 			return w.localTx(func(_ context.Context, tx outbox.Execer) error { return add(row, 1)(ctx, tx) })(t.Context(), w.db)
@@ -518,4 +518,25 @@ func TestCompensationsAndRunsInStepsWaitLongerThanLockWait(t *testing.T) {
 func TestRunInAStepRefusesALocalTable(t *testing.T) {
 	w := newWorld(t, qiao.DBConfig{Driver: "sqlite", DSN: testenv.SQLite(t), LocalTables: "account"})
 	assert.ErrorContains(t, w.inStep(t, w.run(add(w.newRow(t), 1))), "remove the table from LocalTables")
+}
+
+func TestAProcedureInAStepWaitsForTheHoldersOfItsTables(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		create := map[string]string{"mysql": "CREATE PROCEDURE %s() %s", "pgx": "CREATE PROCEDURE %s() LANGUAGE sql AS '%s'"}[driver]
+		if create == "" {
+			return // SQLite has no procedures.
+		}
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		w.setUp(t, "CREATE TABLE note (n INT)", fmt.Sprintf(create, "bump", "UPDATE account SET n = n + 10"),
+			fmt.Sprintf(create, "jot", "INSERT INTO note SELECT n FROM account"))
+		rollBack := w.hold(t, add(row, 1))
+		for _, call := range []work{statement("CALL bump()"), w.localTx(statement("CALL bump()"))} {
+			assert.ErrorIs(t, w.inStep(t, call), qiao.ErrLockConflict)
+		}
+		assert.NoError(t, w.inStep(t, statement("CALL jot()")))
+		rollBack()
+		assert.NoError(t, w.inStep(t, statement("CALL bump()")))
+		assert.Equal(t, 10, w.balance(t, row))
+	})
 }

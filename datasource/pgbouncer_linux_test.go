@@ -145,7 +145,8 @@ func TestAWritingDefaultHidesNoForeignKeyFromTheOnlySession(t *testing.T) {
 		"CREATE FUNCTION issue() RETURNS int LANGUAGE sql AS 'UPDATE issued SET n = n + 1 RETURNING n'",
 		"ALTER TABLE stock ALTER n SET DEFAULT issue()",
 		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)", "CREATE TABLE late (id INT PRIMARY KEY)", "INSERT INTO late VALUES (2)")
-	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	dsn := testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"
+	s := admin.service(datasource.Config{DSN: dsn, TrustedTriggers: "issue()"})
 	ctx, end := s.begin()
 	require.NoError(t, s.autocommit(takeHot)(ctx))
 	tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})

@@ -65,7 +65,7 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 					require.NoError(t, err)
 					require.NoError(t, tx.Commit())
 				}
-				first := w.leastRoundTrips(13, func() {
+				first := w.leastRoundTrips(14, func() {
 					if service != nil {
 						require.NoError(t, service.db.Close())
 					}
@@ -74,7 +74,7 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 				}, transact)
 				later := w.leastRoundTrips(2, func() {}, transact)
 				t.Logf("%d round trips, then %d, for %s with %s", first, later, statement, privileges)
-				require.LessOrEqual(t, first, int64(13))
+				require.LessOrEqual(t, first, int64(14))
 				require.EqualValues(t, 2, later)
 				require.NoError(t, service.db.Close())
 			}

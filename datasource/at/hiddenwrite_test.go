@@ -93,9 +93,10 @@ func TestFunctionsThatTheSchemaCalls(t *testing.T) {
 	for _, statement := range []string{numbered, "UPDATE invoice SET no = 6, fee = DEFAULT", "DELETE FROM invoice"} {
 		service.exec(ctx, statement)
 	}
-	e.run("CREATE OR REPLACE FUNCTION fee(x INT) RETURNS INT LANGUAGE sql AS 'SELECT spend(x)'")
-	service.refuses(ctx, numbered, "calls the function spend")
 	service.tc.rollback(x)
+	e.run("CREATE OR REPLACE FUNCTION fee(x INT) RETURNS INT LANGUAGE sql AS 'SELECT spend(x)'")
+	ctx, _ = service.global()
+	service.refuses(ctx, numbered, "calls the function spend")
 	assert.Equal(t, "100\n", e.dump("SELECT n FROM account UNION SELECT no FROM invoice"))
 
 	trusting := e.reopen(settings{asWritten: true, config: func(c *at.Config) { c.TrustedTriggers = "spend()" }})

@@ -113,6 +113,9 @@ func TestMissingRightsAreNamed(t *testing.T) {
 			{[]string{strings.Replace(undoLog, ", DELETE", "", 1), "GRANT SELECT, INSERT, UPDATE, DELETE ON stock TO USER"},
 				map[string]string{"INSERT": "table undo_log: the user", "UPDATE": "lacks the right DELETE", "DELETE": "undo_log"}},
 		} {
+			if e.dialect == schema.MySQL { // A DELETE needs a view of all foreign keys.
+				c.grants = append(c.grants, "GRANT REFERENCES ON * TO USER")
+			}
 			limited := e.asUser(c.grants...)
 			for verb, statement := range statements {
 				if strings.Contains(c.grants[1], verb) || c.refused[verb] != "" {
@@ -281,14 +284,19 @@ func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 		"INSERT INTO child VALUES (7, 1)",
 	}, func(t *testing.T, e *env) {
 		const all = "GRANT SELECT, INSERT, UPDATE, DELETE ON "
-		limited := e.asUser(all+"undo_log TO USER", all+"parent TO USER", all+"child TO USER")
+		isMariaDB := strings.Contains(e.dump("SELECT VERSION()"), "MariaDB")
+		grants := []string{all + "undo_log TO USER", all + "parent TO USER", all + "child TO USER"}
+		if !isMariaDB { // Only MariaDB lets AT rule out further, hidden foreign keys.
+			grants = append(grants, "GRANT REFERENCES ON * TO USER")
+		}
+		limited := e.asUser(grants...)
 		ctx, x := limited.global()
 		limited.exec(ctx, "DELETE FROM parent WHERE id = 1")
 		require.Empty(t, e.dump("SELECT * FROM child"))
 		limited.tc.rollback(x)
 		require.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
 
-		if !strings.Contains(e.dump("SELECT VERSION()"), "MariaDB") {
+		if !isMariaDB {
 			return
 		}
 		// Any privilege on the table reveals its definition, but a rollback could not read its rows.

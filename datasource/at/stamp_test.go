@@ -211,7 +211,11 @@ func TestStampedColumnsThatTheUserMayNotWrite(t *testing.T) {
 		} else {
 			item = strings.Replace(item, "SELECT", "SELECT, TRIGGER", 1)
 		}
-		limited := e.asUser(undoLog, item)
+		grants := []string{undoLog, item}
+		if e.dialect == schema.MySQL { // A DELETE needs a view of all foreign keys.
+			grants = append(grants, "GRANT REFERENCES ON * TO USER")
+		}
+		limited := e.asUser(grants...)
 		ctx, x := limited.global()
 		limited.exec(ctx, "UPDATE item SET v = 5")
 		limited.exec(ctx, "UPDATE item SET v = 6")

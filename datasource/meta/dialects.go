@@ -39,6 +39,8 @@ type catalogue struct {
 	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
 	// EffectsOf uses.
 	bodiesQuery, allBodiesQuery string
+	// routineBodiesQuery is the query for the bodies of functions and procedures that WrittenTables uses.
+	routineBodiesQuery string
 	// isSystem reports whether a table belongs to the database system itself.
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
 	// allFunctionsQuery returns, for each stored function, its name, whether it is
@@ -58,12 +60,14 @@ var catalogues = map[schema.Dialect]catalogue{
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery,
 		readOnlyRemedy: "if it only reads, or gives out numbers, declare it READS SQL DATA",
 		bodiesQuery:    mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
+		routineBodiesQuery: mysqlRoutineBodies,
 	},
 	schema.PostgreSQL: {
 		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView,
 		readFunction: readPostgresFunction, readRelation: readPostgresRelation, readOnlyRemedy: "if it only reads, declare it STABLE",
 		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, expressionsQuery: postgresExpressionsQuery,
 		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
+		routineBodiesQuery: postgresRoutineBodies,
 	},
 	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }

@@ -2,15 +2,14 @@ package qiaopgx
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
-	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // This file detects statements that bypass AT through Tx.Conn.
@@ -34,7 +33,7 @@ func (t *tx) Conn() *pgx.Conn {
 	if conn == nil || c.tx == nil || c.tx.inner != t.inner { // The transaction has ended.
 		return nil
 	}
-	c.tap = tapOf(conn.PgConn().Conn())
+	c.tap = conn.PgConn().CustomData()[tapKey].(*tap)
 	c.reclaim()
 	defer c.lend()
 	ctx, cancel := context.WithTimeout(context.Background(), beginTimeout)
@@ -74,18 +73,9 @@ func (c *Conn) reclaim() {
 	}
 	// Treat the use like a call of Raw, which only a global transaction forbids.
 	allowed := c.raw(context.Background(), func(*pgx.Conn) error { return nil }) == nil
-	if allowed || c.tx == nil {
-		return
+	if !allowed && c.tx != nil {
+		c.tx.inner.Abandon(errBypassed)
 	}
-
-	var reason error = errBypassed
-	// If no transaction is open any more, the application has ended it on a connection whose tap is hidden.
-	if co := &c.checkout; co.conn.PgConn().TxStatus() == txStatusIdle {
-		reason = fmt.Errorf("%w: it was ended without an undo record, so check its rows: %w", wrap.ErrOutcomeUnknown, reason)
-		xid, _ := co.exec.BoundXID()
-		co.pool.source.Warnings.Warn("a local transaction was ended through Tx.Conn", "xid", xid, "err", reason)
-	}
-	c.tx.inner.Abandon(reason)
 }
 
 // tap wraps a connection's socket, below TLS. It records whether the application sends anything while the connection is
@@ -97,7 +87,10 @@ type tap struct {
 	lent, used, inGlobalTx atomic.Bool
 }
 
-// withTap returns a hook for pgxpool's BeforeConnect that calls hook, which may be nil, and then adds a tap to the dialer.
+// tapKey is the key of a connection's tap in its CustomData.
+const tapKey = "qiao.tap"
+
+// withTap returns a hook for pgxpool's BeforeConnect that calls hook, which may be nil, and then gives the connection a tap.
 func withTap(hook func(context.Context, *pgx.ConnConfig) error) func(context.Context, *pgx.ConnConfig) error {
 	return func(ctx context.Context, config *pgx.ConnConfig) error {
 		if hook != nil {
@@ -105,30 +98,26 @@ func withTap(hook func(context.Context, *pgx.ConnConfig) error) func(context.Con
 				return err
 			}
 		}
-		dial := config.DialFunc
+		var latest atomic.Pointer[tap] // pgx dials each host in turn, and later dials to cancel queries.
+		dial, afterConnect := config.DialFunc, config.AfterConnect
 		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 			socket, err := dial(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}
-			return &tap{Conn: socket}, nil
+			t := &tap{Conn: socket}
+			latest.Store(t)
+			return t, nil
+		}
+		config.AfterConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
+			conn.CustomData()[tapKey] = latest.Load()
+			if afterConnect == nil {
+				return nil
+			}
+			return afterConnect(ctx, conn)
 		}
 		return nil
 	}
-}
-
-// tapOf returns the tap of a connection's socket. If a wrapper without a method NetConn hides the tap, it returns a stand-in
-// that counts as used.
-func tapOf(socket net.Conn) *tap {
-	switch s := socket.(type) {
-	case *tap:
-		return s
-	case interface{ NetConn() net.Conn }: // such as tls.Conn
-		return tapOf(s.NetConn())
-	}
-	standIn := new(tap)
-	standIn.used.Store(true)
-	return standIn
 }
 
 // Write refuses the application's messages in a global transaction. They would have no images, and might commit AT's

@@ -2,6 +2,7 @@ package sqlparse
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -57,6 +58,33 @@ func (s *source) writtenTables() (tables []string, complete bool) {
 	return tables, complete
 }
 
+// TablesWrittenBy returns the names, without schemas, of the tables that a text or a routine's body writes, and the routines
+// that it calls. known is false if it may write any table, as dynamic SQL does.
+func TablesWrittenBy(d schema.Dialect, text string) (tables []string, calls []Call, known bool) {
+	s, err := scanScript(d, 0, text)
+	if err != nil {
+		return nil, nil, false
+	}
+	calls = s.calls()
+	for i := range s.tokens {
+		switch {
+		case !s.writesAt(i), s.word(i-1, "KEY", "UPDATE"), s.word(i-1, "DO", "UPDATE"), s.word(i+1, "NOTHING"): // An upsert has one table.
+		case s.procedural && s.word(i, "DO", "UPDATE"):
+		case s.word(i, "CALL"):
+			if procedure, ok := s.relationAt(i + 1); ok { // MySQL needs no parentheses after the name.
+				calls = append(calls, Call{Schema: procedure.Schema, Name: procedure.Name})
+			}
+		default:
+			table, ok := s.writtenTable(i)
+			if !ok {
+				return nil, nil, false
+			}
+			tables = append(tables, table[strings.LastIndex(table, ".")+1:])
+		}
+	}
+	return tables, calls, true
+}
+
 // wordsBeforeTable may stand between the verb of a write and its table.
 var wordsBeforeTable = []string{"LOW_PRIORITY", "HIGH_PRIORITY", "IGNORE", "INTO", "FROM", "TABLE", "ONLY"}
 
@@ -94,7 +122,7 @@ func (s *source) writtenTable(verb int) (table string, ok bool) {
 		// In MySQL's DELETE a FROM … and DELETE FROM a, b USING …, the names may be aliases of other tables.
 		return table, s.word(at-1, "FROM") && !s.punct(next, ',') && !s.word(next, "USING")
 	case s.word(verb, "TRUNCATE"):
-		return table, next == len(s.tokens)
+		return table, next == len(s.tokens) || s.punct(next, ';')
 	}
 	return "", false
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
@@ -25,7 +26,8 @@ import (
 )
 
 // Programs choose sagas and TCC for work that AT cannot handle, such as stored procedures. So the scope of such work is
-// tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning. An
+// tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning,
+// after a wait for the current holders of their tables. An
 // obstacle is the reason why a statement cannot be protected. A Run in such work is a global transaction, and is not
 // tolerant.
 
@@ -46,6 +48,12 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 	if needed {
 		return scope, c.lockDatabaseFirst()
 	}
+	writes := obstacle != nil && c.mayWrite(query)
+	if writes {
+		if err := c.awaitHolders(ctx, scope, query); err != nil {
+			return Scope{}, err
+		}
+	}
 	if obstacle != nil && c.tx != nil && c.commitsByText(query) {
 		if err := c.tx.beforeTextCommit(ctx); err != nil {
 			return Scope{}, err
@@ -55,7 +63,7 @@ func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Sc
 		c.tx.ranUnknownText = true
 		c.session.MayEnd()
 	}
-	if obstacle != nil && c.mayWrite(query) {
+	if writes {
 		c.reportBypass(ctx, c.summarize(query), obstacle)
 	}
 	return Scope{}, c.session.Flush(ctx)
@@ -151,15 +159,30 @@ func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.
 	}
 
 	obstacle := err
+	writes := plan.Writes(r.Parsed) || (len(r.Parsed.Calls) > 0 && plan.IsRefusal(obstacle))
+	if writes {
+		if err := c.awaitHolders(ctx, scope, r.SQL); err != nil {
+			return Result{}, err
+		}
+	}
 	result, err = c.session.Run(ctx, r.Command(call.Fetch))
 	if c.tx != nil {
 		c.tx.noteBypass()
 		c.tx.recordError(err, false /* changed */)
 	}
-	if err == nil && (plan.Writes(r.Parsed) || len(r.Parsed.Calls) > 0) {
+	if err == nil && (writes || len(r.Parsed.Calls) > 0) {
 		c.reportBypass(ctx, c.summarize(r.SQL), obstacle)
 	}
 	return result, err
+}
+
+// awaitHolders must be called before a write runs unprotected; see rowlock.Locker.AwaitHolders.
+func (c *Conn) awaitHolders(ctx context.Context, scope Scope, text string) error {
+	t := c.tx
+	if t == nil {
+		t = c.newTx(txstate.AutocommitCall, scope) // It only lends its Locker, and never begins.
+	}
+	return t.locks.AwaitHolders(ctx, text)
 }
 
 const mysqlNoSavepoint = 1305 // an error number
@@ -248,7 +271,7 @@ func (c *Conn) Bypass(ctx context.Context, work string) error {
 
 // reportBypass warns once of an unprotected write.
 func (c *Conn) reportBypass(ctx context.Context, statement string, obstacle error) {
-	message := "a callback such as a saga step or TCC function writes without regard to global locks, and can block another transaction's rollback"
+	message := "a callback such as a saga step or TCC function writes without regard to global locks that are taken meanwhile, and can block another transaction's rollback"
 	remedy := "pass a context of datasource.WithGlobalLocks to refuse such a write, or of datasource.WithoutGlobalLocks if no AT transaction changes its rows"
 	if c.source.warnedStatements.update(message+statement, true /* member */) {
 		return
