@@ -52,7 +52,7 @@ type Options = tm.Options
 //
 // Pass fn's context to every statement and call, because that context carries the transaction. If ctx already carries a
 // transaction, fn joins it, and the Run that began it decides whether it commits. An HTTP request's context
-// carries the caller's transaction only behind [App.Middleware]. In a saga's step, Run begins its own transaction.
+// carries the caller's transaction only behind [App.Middleware]. In a saga's step or a try, Run begins its own transaction.
 //
 // Once the coordinator has been unreachable for five seconds, Run returns [ErrUnavailable] at once, without calling fn.
 func (a *App) Run(ctx context.Context, name string, fn func(ctx context.Context) error) error {
