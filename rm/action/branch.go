@@ -88,7 +88,8 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
 	var run *inflight.NestedTries
 	if xid.Enclosing(ctx).IsTry() {
-		if ctx, run = inflight.LeaveRun(ctx); run == nil {
+		ctx, run = inflight.LeaveRun(ctx)
+		if run == nil {
 			return ctx, errBelowRunInTry
 		}
 	}
