@@ -135,7 +135,7 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.En
 	if xid.ActiveType(ctx) == xid.TypeAT {
 		opts.Propagation = tm.Nested // A failed function must not leave its key to a caller that ignores the error.
 	}
-	ctx = inflight.WithRepeatedCall(ctx, "") // The key makes a repeated call harmless.
+	ctx = inflight.WithoutAttempt(ctx) // The key makes a repeated call harmless.
 	err = o.app.RunWith(ctx, opts, func(ctx context.Context) error {
 		stored = nil
 		if err := requireBranches(ctx); err != nil {

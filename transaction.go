@@ -23,6 +23,9 @@ var (
 	// ErrMismatch means that the transaction was rolled back because it held the work of a failed or repeated call. Run it
 	// again, or set Options.Retries.
 	ErrMismatch = tm.ErrMismatch
+	// ErrRepeatedCall means that the handler's call was retried, and that another attempt has committed or still may. To
+	// return that attempt's result instead, use a [Once].
+	ErrRepeatedCall = tm.ErrRepeatedCall
 	// ErrHeuristic means that the transaction did not end as decided, for example because a row was changed from outside
 	// and cannot be restored. An operator must repair it, so do not run it again.
 	ErrHeuristic = tm.ErrHeuristic

@@ -139,6 +139,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(ctx, r.XID); err != nil {
 		return 0, fmt.Errorf("register branch: %w", err)
 	}
+	if err := inflight.AttemptOf(ctx).AdmitBranch(r.XID); err != nil {
+		return 0, fmt.Errorf("register branch: %w", err)
+	}
 
 	messages := new([2]protocol.BranchRegister) // One allocation serves the plain message and its variant for Qiao's nodes.
 	message := &messages[0]

@@ -29,12 +29,18 @@ type transactions struct{ c *Client }
 const defaultTransactionName = "default"
 
 // Begin starts a global transaction, and returns its XID. It is safe to retry, because an unused transaction times out.
+// If the request has a call key that is taken, the XID is empty: see txlabel.CallKey.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	check := txlabel.CheckOf(ctx)
 	millis, longTimeout := ext.SplitTimeout(timeout)
 	extension := ext.Begin{
 		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Inside: check.Inside,
 		Checked: check.Checked, Repeatable: check.Repeatable, KeepAlive: check.KeepAliveUntil != nil, Timeout: longTimeout,
+	}
+	if call := check.Once; call.Key != "" {
+		extension.CallKey = call.Key
+		extension.Attempt = call.Attempt
+		extension.Keep = ext.Millis{N: call.Keep.Milliseconds(), Valid: true}
 	}
 	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, defaultTransactionName)},
@@ -48,12 +54,16 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	if err != nil {
 		return "", err
 	}
+	begun := ext.ParseBegun(answer.Head)
+	check.Once.Holder = begun
+	if begun.KeyHolder != "" && check.Once.Key != "" {
+		return "", nil
+	}
 	if _, _, err := xid.Parse(result.XID); err != nil {
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
 
 	callfault.Begun(ctx, result.XID)
-	begun := ext.ParseBegun(answer.Head)
 	if longTimeout.Valid {
 		t.c.timeoutWarnings.warn(t.c.log, name, timeout, begun.Timeout)
 	}

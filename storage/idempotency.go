@@ -67,6 +67,11 @@ func (b *Batch) Claim() (Claim, bool) {
 	return c, ok
 }
 
+// BegunOverHTTP reports whether the transaction was begun through the HTTP API, which requires an idempotency key.
+func (g *Global) BegunOverHTTP() bool {
+	return g.Labels.Get(LabelClaim) != "" && g.Labels.Get(LabelCall) == ""
+}
+
 // Claimed is the error for a begin whose idempotency key belongs to an earlier transaction. Nothing was written.
 type Claimed struct{ Earlier Claim }
 

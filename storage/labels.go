@@ -36,6 +36,8 @@ const (
 	LabelRetryOf = "retry-of"
 	// LabelInside is the XID of an enclosing transaction, which is suspended until this transaction ends.
 	LabelInside = "inside"
+	// LabelCall is "1" if LabelClaim holds the key of a call between services, and not that of an HTTP request.
+	LabelCall = "call"
 	// LabelOffenders lists the ids of the branches that differ from the commit's
 	// receipt, the initiator's list of the work that it knows of. Each id is
 	// followed by a dot.

@@ -162,7 +162,7 @@ type Queue interface {
 	// it is refused with ErrMoved.
 	//
 	// If Enqueue returns an error, it has done nothing. The caller must then use Submit and wait for the result, which
-	// also gives a more precise error.
+	// also gives a more precise error. Enqueue refuses a begin whose idempotency key is stored or enqueued.
 	Enqueue(b *Batch, done func(error)) error
 }
 

@@ -13,6 +13,7 @@ var errorDocs = errdoc.Table{
 	{Sentinel: ErrCommitted, Entry: errdoc.Committed},
 	{Sentinel: ErrHeuristic, Entry: errdoc.Heuristic},
 	{Sentinel: ErrOutcomeUnknown, Entry: errdoc.OutcomeUnknown},
+	{Sentinel: ErrRepeatedCall, Entry: errdoc.RepeatedCall},
 	{Sentinel: ErrMismatch, Entry: errdoc.BranchMismatch},
 	{Sentinel: ErrHiddenError, Entry: errdoc.HiddenError},
 	{Sentinel: ErrCannotValidate, Entry: errdoc.CannotValidate},

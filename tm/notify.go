@@ -122,6 +122,7 @@ func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return
 	}
+	t.settleKey()
 	// Some calls may have succeeded without reporting their work. Without a commit,
 	// their writes may need a repair, so tell the coordinator about them.
 	if s, _ := t.current(); s != committed {

@@ -100,6 +100,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if waitErr != nil {
 		return errors.Join(t.whyNotCommit(ctx), waitErr)
 	}
+	t.refuseRepeatedWork()
 	t.refuseHiddenError(ctx) // may prevent the commit, if a Java handler threw an exception but replied with success
 	return nil
 }

@@ -123,7 +123,7 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 // shouldRetry reports whether Run should retry a transaction that was rolled back with err.
 func (o Options) shouldRetry(err error) bool {
 	switch {
-	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.Is(err, errTaskRunning),
+	case mayHaveCommitted(err), errors.Is(err, ErrRepeatedCall), errors.Is(err, errStillRollingBack), errors.Is(err, errTaskRunning),
 		errors.As(err, new(nonRetryableError)): // for example from an inner Run with RequiresNew
 		return false
 	case len(o.RetryFor) == 0:

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/errdoc"
-	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/safeguard"
 	"github.com/qiao-tx/qiao/internal/tracing"
@@ -118,20 +117,7 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	case m.Degraded():
 		return runOutside()
 	}
-	m.warnOfRepeatedCall(ctx, opts.Name)
 	return m.launchWithRetries(ctx, opts, fn)
-}
-
-// warnOfRepeatedCall logs a warning, once for each method, if the handler of a repeated call begins a transaction.
-func (m *Manager) warnOfRepeatedCall(ctx context.Context, name string) {
-	method := inflight.RepeatedCall(ctx)
-	if method == "" {
-		return
-	}
-	if _, warned := m.warnedRepeatedCalls.LoadOrStore(method, true); !warned {
-		m.log.WarnContext(ctx, "a repeated call begins a transaction, so its work may be done twice", "name", name, "call", method,
-			"remedy", errdoc.RepeatedCall.Text("run the transaction through qiao.Once, with a key such as the order number"))
-	}
 }
 
 // deadlineMargin caps a transaction's timeout at this long after the deadline of Run's context. Normally Run has rolled
@@ -183,7 +169,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 				"remedy", errdoc.NothingTookPart.Text("use q.OpenDB instead of sql.Open, and pass the context"))
 		})
 	}
-	err = tx.finish(ctx, opts, err)
+	err = tx.explainRepeat(tx.finish(ctx, opts, err))
 	decided = true
 	return tx, err
 }

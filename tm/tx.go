@@ -62,7 +62,6 @@ type Manager struct {
 	timeout             atomic.Int64 // default transaction timeout, as a time.Duration
 	warnUnusedOnce      sync.Once    // warns of a transaction in which nothing took part
 	warnWaitedOnce      sync.Once    // warns of a commit that had to wait for a goroutine
-	warnedRepeatedCalls sync.Map     // the set of methods for which warnOfRepeatedCall has logged
 	warnNestedRulesOnce sync.Once    // warns of a Nested error that the rollback rules let commit
 	open                *txSet
 	shutdownCause       atomic.Pointer[error] // the cause that Shutdown was given
@@ -155,6 +154,8 @@ type Tx struct {
 	journal      *inflight.Journal
 	branchesLost atomic.Bool
 	origin
+	// call is set if the handler of a call that may be repeated has begun the transaction.
+	call callShare
 	// ended is closed by untrack.
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
@@ -249,7 +250,6 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	}
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bindCallback(ctx, h.BeforeBegin, t.info()) })
 
-	t.started = time.Now()
 	t.ended = make(chan struct{})
 	// check carries Qiao's extension fields to the client, and the coordinator's
 	// answer to them back.
@@ -260,8 +260,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
 	}
-	x, err := m.coordinator.Begin(check.With(txlabel.Key.With(ctx, t.businessKey)), t.name, t.timeout)
-	m.degrade.record(ctx, err)
+	x, err := t.requestBegin(ctx, &check)
 	if err != nil {
 		return err
 	}
@@ -271,6 +270,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		Checked: check.Checked, Repeatable: t.repeatable, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})
 	t.journal = inflight.OpenJournal(x)
+	t.restrictToReads()
 	t.running.Store(true)
 	m.open.add(t)
 

@@ -6,15 +6,18 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"sync"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
 	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
-	"github.com/apache/dubbo-go-hessian2/java_exception"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -29,22 +32,38 @@ const keyHeaderConvert = "tri-header-convert"
 type consumerFilter struct {
 	cfg     Config
 	replies replyChecker
+	// prepared guards the call of keepJavaErrors, which precedes the first call.
+	prepared sync.Once
 }
 
-// Invoke sends the call with the transaction of ctx. It first removes any existing transaction attachments, because
-// dubbo-go forwards the attachments that a handler received to all the handler's calls, even to calls in another
+// Invoke sends one attempt of a call, with the transaction of ctx. It first removes any existing attachments of Qiao's,
+// because dubbo-go forwards the attachments that a handler received to all the handler's calls, even to calls in another
 // transaction.
-func (f *consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+func (f *consumerFilter) Invoke(ctx context.Context, next base.Invoker, shared base.Invocation) result.Result {
+	if _, listedTwice := shared.GetAttribute(keyCopy); listedTwice {
+		return next.Invoke(ctx, shared)
+	}
+	f.prepared.Do(func() { keepJavaErrors(next) })
+	attempts, inv := newAttempt(shared)
+	answer := f.attempt(ctx, attempts, next, inv)
+	if answer.Error() != nil {
+		attempts.attachTo(shared)
+	}
+	return answer
+}
+
+// attempt implements Invoke. inv is this attempt's own copy of the invocation.
+func (f *consumerFilter) attempt(ctx context.Context, attempts *attempts, next base.Invoker, inv *invocation.RPCInvocation) result.Result {
+	if final := attempts.setFinal(nil); final != nil {
+		return final
+	}
 	ctx = withoutTransactionHeaders(ctx)
 	removeTransaction(inv.Attachments())
-	next = checkedInvoker{next, &f.replies}
-	if xid.Owner(ctx) == "" {
-		return invokeOutside(ctx, next, inv)
+	next = exceptionDecoder{checkedInvoker{next, &f.replies}, attempts}
+	if xid.FromContext(ctx) == "" {
+		return invokeOutside(ctx, attempts, next, inv)
 	}
-	if xid.FromContext(ctx) == "" { // A confirm, a cancel or a compensation is calling on behalf of its transaction.
-		ctx, _ = attachTransaction(ctx, next, inv)
-		return next.Invoke(ctx, inv)
-	}
+
 	if next.GetURL().Protocol == constant.TriProtocol {
 		convert, err := headerConvert(inv)
 		if err != nil {
@@ -55,87 +74,60 @@ func (f *consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base
 	if f.cfg.AllowRetries {
 		return invoke(ctx, next, inv)
 	}
-	return invokeOnce(ctx, next, inv)
+	return attempts.sendOnce(ctx, next, inv)
 }
 
-// keyRepeated is the attachment of a call outside of a transaction that may already have run. Its value is the call's
-// target, so that it means nothing to other services to which it is forwarded.
-const keyRepeated = "qiao-repeated"
-
-// invokeOutside sends a call that has no transaction. If its outcome is unknown, dubbo-go's retry will carry keyRepeated.
-func invokeOutside(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	if mustRun(ctx) {
+// invokeOutside sends an attempt of a call that is in no transaction.
+func invokeOutside(ctx context.Context, attempts *attempts, next base.Invoker, inv *invocation.RPCInvocation) result.Result {
+	if xid.Owner(ctx) != "" { // A confirm, a cancel or a compensation is calling on behalf of its transaction.
+		ctx, _ = attachTransaction(ctx, next, inv)
+	} else if mustRun(ctx) {
 		inv.SetAttachment(keyMustRun, "true")
 	}
-	answer := next.Invoke(ctx, inv)
-	err := answer.Error()
-	mayHaveRun := err != nil && !dubboerr.IsException(err) && !didNoWork(err, next, inv)
-	// The other attempts of such a strategy are no retries, and may be reading the attachments right now.
-	if mayHaveRun && !callsSeveral(next.GetURL().GetParam(constant.ClusterKey, "")) {
-		inv.SetAttachment(keyRepeated, url.PathEscape(targetOf(next, inv)))
+	if isAsync(next, inv) && mustRun(ctx) {
+		next = awaitingInvoker{next}
 	}
-	return answer
+	// Each provider of a broadcast is meant to do the work.
+	if !isUnary(inv) || strategyOf(next) == constant.ClusterKeyBroadcast {
+		return next.Invoke(ctx, inv)
+	}
+	return attempts.sendIdentified(ctx, next, inv)
 }
 
 // invoke sends a call in a transaction, and records its outcome and its receipt: the
 // list of the provider's work, which the commit verifies.
-//
-// In a generic call over triple, a Java exception arrives as the result. invoke converts it to an error, because the
-// transaction would otherwise commit although the provider has failed.
-func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	op := inflight.StartCall(ctx, inv.MethodName()) // For a stream, this tracks only the opening.
-	defer op.Done(nil)                              // This takes effect only after a panic.
+func invoke(ctx context.Context, next base.Invoker, inv *invocation.RPCInvocation) result.Result {
+	if isAsync(next, inv) {
+		if scope := inflight.ScopeOf(ctx); scope != nil {
+			return invokeAsTask(ctx, scope, next, inv)
+		}
+		next = awaitingInvoker{next}
+	}
+	if !isUnary(inv) {
+		return openStream(ctx, next, inv)
+	}
+
+	op := inflight.StartCall(ctx, inv.MethodName())
+	defer op.Done(nil) // This takes effect only after a panic.
 	ctx, call := attachTransaction(ctx, next, inv)
-	if err := injectFault(ctx, next, inv); err != nil {
+	// A test with server/txtest may inject a fault here, and may delay the reply.
+	if err := callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, copyInvocation(inv)) }); err != nil {
 		op.Done(err)
 		return &result.RPCResult{Err: call.Done(err)}
 	}
-
-	if !isSyncUnary(inv) {
-		call.MayOutlast()
-	}
-	recordResult := expectReceipt(ctx, call, next, inv)
+	record := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
-	if err := awaitReply(ctx, inv); err != nil {
+	if err := callfault.AwaitReply(ctx, inv.MethodName()); err != nil {
 		answer.SetError(err)
 	}
-
-	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
-		if thrown, ok := (*reply).(java_exception.Throwabler); ok {
-			*reply = nil
-			answer.SetError(thrown)
-		}
-	}
-	if didNoWork(answer.Error(), next, inv) {
-		call.NotRun()
-	} else {
-		answer.SetError(recordResult(answer))
-	}
+	record(answer)
 	op.Done(answer.Error())
 	return answer
 }
 
-// injectFault applies the fault that a test has planned with server/txtest, if any. Faults apply only to synchronous
-// unary calls.
-func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) error {
-	if !isSyncUnary(inv) {
-		return nil
-	}
-	return callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, inv) })
-}
-
-// awaitReply lets server/txtest delay the reply of a synchronous unary call.
-func awaitReply(ctx context.Context, inv base.Invocation) error {
-	if !isSyncUnary(inv) {
-		return nil
-	}
-	return callfault.AwaitReply(ctx, inv.MethodName())
-}
-
-// isSyncUnary reports whether inv is a synchronous unary call.
-func isSyncUnary(inv base.Invocation) bool {
-	return inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) == constant.CallUnary &&
-		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") != "true"
+// isUnary reports whether a consumer's call has one request and one reply.
+func isUnary(inv base.Invocation) bool {
+	return inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) == constant.CallUnary
 }
 
 // OnResponse implements filter.Filter.
@@ -149,6 +141,9 @@ func attachTransaction(ctx context.Context, next base.Invoker, inv base.Invocati
 	targetName := targetOf(next, inv)
 	ctx, call := carry.Send(ctx, targetName, nil)
 	call.SetTarget(next.GetURL().Location)
+	if hasNoSideEffects(next, inv) {
+		call.MayBeCached()
+	}
 	for _, pair := range call.Replace(nil) {
 		// KeyCall asks the provider for a receipt. Add the names of the sender and
 		// of the called method, so that a provider can recognize the value if
@@ -159,6 +154,17 @@ func attachTransaction(ctx context.Context, next base.Invoker, inv base.Invocati
 		inv.SetAttachment(pair[0], pair[1])
 	}
 	return ctx, call
+}
+
+// hasNoSideEffects reports whether the called method is declared in Protobuf with idempotency_level = NO_SIDE_EFFECTS. Its
+// reply then needs no receipt.
+func hasNoSideEffects(next base.Invoker, inv base.Invocation) bool {
+	descriptor, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(next.GetURL().Service() + "." + inv.MethodName()))
+	if err != nil {
+		return false
+	}
+	options, _ := descriptor.Options().(*descriptorpb.MethodOptions)
+	return options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
 // headerConvert returns the value of keyHeaderConvert for inv. It adds the upper-case spelling of the transaction's
@@ -194,10 +200,13 @@ func parseHeaderConvert(raw string) (map[string]string, error) {
 	return convert, err
 }
 
-// removeTransaction deletes the keys that carry a transaction from a map of attachments or headers.
+// isOwnKey reports whether key carries a transaction or the ID of a call.
+func isOwnKey(key string) bool { return carry.IsKey(key) || strings.EqualFold(key, carry.KeyCallID) }
+
+// removeTransaction deletes the keys for which isOwnKey is true from a map of attachments or headers.
 func removeTransaction[V any, M ~map[string]V](attachments M) {
 	for key := range attachments {
-		if carry.IsKey(key) {
+		if isOwnKey(key) {
 			delete(attachments, key)
 		}
 	}
@@ -207,7 +216,7 @@ func removeTransaction[V any, M ~map[string]V](attachments M) {
 func withoutTransactionHeaders(ctx context.Context) context.Context {
 	headers := triple_protocol.ExtractFromOutgoingContext(ctx)
 	for key := range headers {
-		if carry.IsKey(key) {
+		if isOwnKey(key) {
 			headers = headers.Clone() // Other goroutines may be reading the original.
 			removeTransaction(headers)
 			return triple_protocol.NewOutgoingContext(ctx, headers)

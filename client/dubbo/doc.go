@@ -9,7 +9,8 @@
 //	ins, err := dubbo.NewInstance(dubbo.WithName("orders"), …)
 //
 // A call inside a transaction goes to another provider only if its handler has certainly not run, because a retry could
-// otherwise do the work twice: see Config.AllowRetries. [Try] serves a TCC action to Java consumers.
+// otherwise do the work twice: see Config.AllowRetries. If a call outside of a transaction is retried, and its handler
+// begins one, only one attempt commits. [Try] serves a TCC action to Java consumers.
 //
 // The attachments are the same as in Seata's Java filter (dubbo-filter-seata of the Dubbo project), so either end may
 // be a Java service. This package is a separate Go module, because dubbo-go has many dependencies. docs/dubbo.md is the

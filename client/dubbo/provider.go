@@ -2,10 +2,11 @@ package dubbo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -18,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
 	"github.com/qiao-tx/qiao/internal/errdoc"
-	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 // providerFilter joins incoming calls to their caller's global transaction. It must hold no state of a call, because
@@ -47,23 +47,23 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		}
 	}
 	asynchronous := isAsynchronous(inv)
+	deadline := consumerDeadline(ctx, next, inv)
+	if id, ok := inv.GetAttachment(carry.KeyCallID); ok {
+		ctx = carry.WithCallID(ctx, id, targetOf(next, inv), carry.Via(inv.Attachments()), false /* repeat */, deadline)
+	}
 	// Remove the transaction from the attachments, because dubbo-go forwards this map to the handler's own calls, and
 	// sends it back with the reply.
 	removeTransaction(inv.Attachments())
 	delete(inv.Attachments(), keyHeaderConvert)
-	if repeated, ok := inv.GetAttachment(keyRepeated); ok {
-		delete(inv.Attachments(), keyRepeated)
-		if target := targetOf(next, inv); repeated == url.PathEscape(target) {
-			ctx = inflight.WithRepeatedCall(ctx, target)
-		}
-	}
 
 	ctx, in, err := f.policy.Serve(ctx, &received)
 	if err != nil {
 		return &result.RPCResult{Err: refusalError(next, inv, err)}
 	}
-	deadline := consumerDeadline(ctx, next, inv)
 	watchConsumer(ctx, in, deadline, next, inv)
+	if conn := handlerConn(inv); conn != nil {
+		addProvisionalReceipt(conn, in)
+	}
 	if !asynchronous {
 		var end func()
 		ctx, end = limitLockWaits(ctx, deadline)
@@ -78,7 +78,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	})
 	if err != nil {
 		answer.SetError(err)
-		adaptErrorForJava(next, answer, requestKeys)
+		adaptErrorForJava(next, inv, answer, requestKeys)
 	}
 	if receipt != "" {
 		attachReceipt(answer, inv, receipt)
@@ -97,14 +97,7 @@ func watchConsumer(ctx context.Context, in *carry.Incoming, deadline time.Time, 
 	}
 }
 
-func isStream(inv base.Invocation) bool {
-	return slices.ContainsFunc(inv.Arguments(), func(argument any) bool {
-		_, ok := argument.(interface {
-			Conn() triple_protocol.StreamingHandlerConn
-		})
-		return ok
-	})
-}
+func isStream(inv base.Invocation) bool { return handlerConn(inv) != nil }
 
 // adaptErrorForJava rewrites a failed result so that a Dubbo Java consumer receives the handler's error. requestKeys
 // lists the keys of the request's attachments. Java cannot read errors in the form in which dubbo-go sends them:
@@ -112,16 +105,41 @@ func isStream(inv base.Invocation) bool {
 //     adaptErrorForJava converts it to a RuntimeException.
 //   - Over triple, the request's headers are sent back as trailers, which makes Java abort the stream.
 //     adaptErrorForJava removes them.
-func adaptErrorForJava(next base.Invoker, answer result.Result, requestKeys []string) {
+//   - Over triple, the error has the status 17, which only dubbo-go knows. adaptErrorForJava replaces it with UNKNOWN.
+func adaptErrorForJava(next base.Invoker, inv base.Invocation, answer result.Result, requestKeys []string) {
 	if next.GetURL().Protocol == constant.TriProtocol {
 		own := maps.Clone(answer.Attachments()) // The map may be the request's, which other code may be reading.
 		for _, key := range requestKeys {
 			delete(own, key)
 		}
 		answer.SetAttachments(own)
+		if status, ok := errors.AsType[*triple_protocol.Error](answer.Error()); ok && isFromJava(inv) {
+			answer.SetError(withStandardCode(status))
+		}
 		return
 	}
 	answer.SetError(javaException(answer.Error()))
+}
+
+// isFromJava reports whether a call over triple comes from Dubbo Java. Java names its application. dubbo-go does not, but
+// forwards the name that it has received, and then adds its user agent.
+func isFromJava(inv base.Invocation) bool {
+	_, named := inv.GetAttachment("tri-consumer-appname")
+	return named && !strings.HasPrefix(inv.GetAttachmentWithDefaultValue("user-agent", ""), "grpc-go-triple")
+}
+
+// withStandardCode returns status with a code that gRPC defines. A dubbo-go consumer must get the original, because it
+// retries after every other code.
+func withStandardCode(status *triple_protocol.Error) error {
+	if status.Code() != triple_protocol.CodeBizError {
+		return status
+	}
+	standard := triple_protocol.NewError(triple_protocol.CodeUnknown, status.Unwrap())
+	maps.Copy(standard.Meta(), status.Meta())
+	for _, detail := range status.Details() {
+		standard.AddDetail(detail)
+	}
+	return standard
 }
 
 // javaException converts err to a java.lang.RuntimeException, unless it already is a Java exception.

@@ -5,15 +5,11 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 
-	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
-	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
 	"dubbo.apache.org/dubbo-go/v3/protocol/result"
-	"dubbo.apache.org/dubbo-go/v3/remoting"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/dubboerr"
@@ -57,6 +53,10 @@ func isForwardedCallKey(key string, next base.Invoker, inv base.Invocation) bool
 
 // attachReceipt adds a receipt to the attachments of a provider's reply.
 func attachReceipt(answer result.Result, inv base.Invocation, receipt string) {
+	if conn := handlerConn(inv); conn != nil {
+		conn.ResponseTrailer().Set(carry.KeyReceipt, receipt)
+		return
+	}
 	attachments := map[string]any{}
 	// The protocol dubbo sends a reply's attachments only if they include the caller's Dubbo version.
 	if version, ok := inv.Attachments()[constant.Dubbo].(string); ok {
@@ -68,33 +68,28 @@ func attachReceipt(answer result.Result, inv base.Invocation, receipt string) {
 	answer.SetAttachments(attachments)
 }
 
-// expectReceipt prepares inv so that the reply's receipt can be read. It returns a function to call with the result.
-// That function passes the receipt to call, and returns the error for the application.
-func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker, inv base.Invocation) func(result.Result) error {
+// expectReceipt prepares a unary call so that the reply's receipt can be read. It returns a function to call with the
+// result. That function passes the receipt to call, and sets an error if call does not accept the reply.
+func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker, inv base.Invocation) func(result.Result) {
 	protocol := next.GetURL().Protocol
-	if protocol == constant.DubboProtocol && wrapCallback(call, inv) {
-		// The callback records the receipt, so the returned function only passes the error on.
-		return result.Result.Error
-	}
-	if !isSyncUnary(inv) {
-		call.ExpectNoReceipt()
-	}
+	var header, trailer *http.Header
 	if protocol == constant.TriProtocol {
-		// For a stream, header and trailer stay empty, because a filter cannot see its reply.
-		header := capture(inv, constant.ResponseHeaderKey)
-		trailer := capture(inv, constant.ResponseTrailerKey)
-		return func(answer result.Result) error { return call.Done(answer.Error(), *header, *trailer) }
+		header = capture(inv, constant.ResponseHeaderKey)
+		trailer = capture(inv, constant.ResponseTrailerKey)
 	}
-	return func(answer result.Result) error {
-		err := answer.Error()
-		// dubbo-go discards the attachments of an exception, and with them the
-		// receipt. If the application accepts the provider's errors, keep the call's
-		// work without a receipt.
-		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && dubboerr.IsException(err) {
+	return func(answer result.Result) {
+		switch err := answer.Error(); {
+		case didNoWork(err, next, inv):
+			call.NotRun()
+		case protocol == constant.TriProtocol:
+			answer.SetError(call.Done(err, *header, *trailer))
+		case protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && dubboerr.IsException(err):
+			// dubbo-go discards the attachments of an exception, and with them the receipt. The application accepts the
+			// provider's errors, so keep the call's work without a receipt.
 			call.Pending(nil)
-			return err
+		default:
+			answer.SetError(call.Done(err, receiptOf(answer)))
 		}
-		return call.Done(err, receiptOf(answer))
 	}
 }
 
@@ -107,30 +102,6 @@ func capture(inv base.Invocation, attribute string) *http.Header {
 		inv.SetAttribute(attribute, header)
 	}
 	return header
-}
-
-// wrapCallback reports whether inv is an asynchronous call with a callback. If so, it wraps the callback, so that the
-// receipt is recorded before the callback runs.
-func wrapCallback(call *carry.Outgoing, inv base.Invocation) bool {
-	rpc, ok := inv.(*invocation.RPCInvocation)
-	async, _ := strconv.ParseBool(inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "false"))
-	if !ok || !async {
-		return false
-	}
-	callback, ok := rpc.CallBack().(func(common.CallbackResponse))
-	if !ok {
-		return false
-	}
-	rpc.SetCallBack(func(r common.CallbackResponse) {
-		outcome, _ := r.(remoting.AsyncCallbackResponse)
-		if response, _ := outcome.Reply.(*remoting.Response); response != nil {
-			if answer, ok := response.Result.(*result.RPCResult); ok {
-				answer.Err = call.Done(answer.Err, receiptOf(answer))
-			}
-		}
-		callback(r)
-	})
-	return true
 }
 
 func receiptOf(answer result.Result) http.Header {

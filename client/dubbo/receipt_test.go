@@ -7,10 +7,7 @@ import (
 	"testing"
 
 	"dubbo.apache.org/dubbo-go/v3/client"
-	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
-	"dubbo.apache.org/dubbo-go/v3/common/extension"
-	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
 	"dubbo.apache.org/dubbo-go/v3/server"
 	"github.com/stretchr/testify/require"
 
@@ -64,6 +61,27 @@ func TestAProviderWithoutReceipts(t *testing.T) {
 	})
 }
 
+// Where no Java service could have served a call, a provider without Qiao's filter has worked outside of the transaction.
+func TestAProviderThatTakesNoPartIsRefused(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		s := newShop(t, p)
+		plain := p.dial(t, p.serve(t, &Runner{func(context.Context) error { return nil }}, nil, server.WithFilter(constant.DefaultServiceFilters)))
+		require.ErrorIs(t, s.q.Run(t.Context(), "order", plain.run), carry.ErrNoReceipt)
+	})
+	t.Run("stream", func(t *testing.T) {
+		p := transports()[1]
+		echo := &Talker{func(_ context.Context, w string) (string, error) { return w, nil }}
+		conn := dialTalker(t, p.serve(t, echo, talkerInfo(p.iface(t)), server.WithFilter(constant.DefaultServiceFilters)))
+		require.ErrorIs(t, newShop(t, p).q.Run(t.Context(), "order", func(ctx context.Context) error {
+			s := open(ctx, t, conn)
+			_, err := say(s, "a")
+			_ = s.CloseRequest()
+			_ = s.CloseResponse()
+			return err
+		}), carry.ErrNoReceipt)
+	})
+}
+
 func TestFailoverLeavesAnOrphan(t *testing.T) {
 	ctx, tx := carrytest.Begin(t, true)
 	p := transports()[0]
@@ -90,24 +108,4 @@ func TestAForwardedCallIsIgnored(t *testing.T) {
 		}
 		require.Equal(t, "unverified unverified", tx.Branches())
 	})
-}
-
-func TestTheReceiptOfAnAsynchronousCall(t *testing.T) {
-	ctx, tx := carrytest.Begin(t, true)
-	p := transports()[0]
-	url, err := common.NewURL("dubbo://" + p.serve(t, &Runner{tx.Write}, nil) + "/" + p.iface(t) + "?timeout=1m&interface=" + p.iface(t))
-	require.NoError(t, err)
-	consumer, _ := extension.GetFilter(dubbo.ConsumerFilter)
-	branches := make(chan string, 1)
-	inv := invocation.NewRPCInvocationWithOptions(invocation.WithMethodName("Run"), invocation.WithArguments([]any{"word"}),
-		invocation.WithReply(new(string)), invocation.WithAttachments(map[string]any{constant.AsyncKey: "true"}),
-		invocation.WithCallBack(func(common.CallbackResponse) { branches <- tx.Branches() }))
-	require.NoError(t, consumer.Invoke(ctx, extension.GetProtocol(p.name).Refer(url), inv).Error())
-	require.Equal(t, "known", <-branches)
-
-	require.Empty(t, carrytest.UnverifiedCalls(t, func(ctx context.Context) error {
-		oneWay := invocation.NewRPCInvocationWithOptions(invocation.WithMethodName("Run"), invocation.WithArguments([]any{"word"}),
-			invocation.WithReply(new(string)), invocation.WithAttachments(map[string]any{constant.AsyncKey: "true"}))
-		return consumer.Invoke(ctx, extension.GetProtocol(p.name).Refer(url), oneWay).Error()
-	}), "without a callback there is no reply")
 }

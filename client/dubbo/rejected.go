@@ -148,7 +148,7 @@ const protocolVersion = "2.0.2"
 // check returns an error if answer is a rejection of a call that must run.
 func (c *replyChecker) check(ctx context.Context, next base.Invoker, inv base.Invocation, answer result.Result) error {
 	url := next.GetURL()
-	if url.Protocol != constant.DubboProtocol || answer.Error() != nil || !isSyncUnary(inv) {
+	if url.Protocol != constant.DubboProtocol || answer.Error() != nil || isAsync(next, inv) {
 		return nil
 	}
 	if _, ok := answer.Attachments()[constant.Dubbo]; ok {

@@ -3,7 +3,6 @@ package dubbo_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -18,12 +17,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao"
 	"github.com/qiao-tx/qiao/client/dubbo"
-	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
-	"github.com/qiao-tx/qiao/server/servertest"
 )
 
 // setupVariable is set in a process that runs one test of Setup, which changes the whole process for good.
@@ -172,73 +168,4 @@ func TestSetupClosesTheAppAfterTheHandlersAndBeforeTheClients(t *testing.T) {
 			assert.Regexp(t, "closing: true .*"+rejected, output)
 		}
 	})
-}
-
-// Orders is a provider that begins a transaction. Its first run ends only after the consumer has repeated the call.
-type Orders struct {
-	place    func(ctx context.Context, key string, fn func(context.Context) (int64, error)) (int64, error)
-	insert   func(context.Context) (int64, error)
-	calls    atomic.Int32
-	repeated chan struct{}
-}
-
-func (o *Orders) Place(ctx context.Context, key string) (int64, error) {
-	call := o.calls.Add(1)
-	if call == 2 {
-		close(o.repeated)
-	}
-	return o.place(context.WithoutCancel(ctx), key, func(ctx context.Context) (int64, error) {
-		<-o.repeated
-		return o.insert(ctx)
-	})
-}
-
-func TestARepeatedCallNeedsAKey(t *testing.T) {
-	for _, withKey := range []bool{true, false} {
-		t.Run(fmt.Sprint("key=", withKey), func(t *testing.T) {
-			p := transports()[1]
-			var log syncbuf.Buffer
-			q, err := qiao.ConnectWith(t.Context(), qiao.Config{ApplicationID: "orders", Addresses: []string{servertest.Start(t)}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			require.NoError(t, err)
-			defer func() { assert.NoError(t, q.Close(context.Background())) }()
-			db, err := q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
-			require.NoError(t, err)
-			_, err = db.Exec(ordersDDL)
-			require.NoError(t, err)
-			once, err := qiao.SetupOnce[int64](t.Context(), q, db, "place-order")
-			require.NoError(t, err)
-
-			orders := &Orders{place: once.Run, repeated: make(chan struct{}), insert: func(ctx context.Context) (int64, error) {
-				_, err := db.ExecContext(ctx, "INSERT INTO orders (item, n) VALUES ('hat', 1)")
-				return 17, err
-			}}
-			if !withKey {
-				orders.place = func(ctx context.Context, _ string, fn func(context.Context) (int64, error)) (id int64, err error) {
-					err = q.Run(ctx, "place-order", func(ctx context.Context) error {
-						id, err = fn(ctx)
-						return err
-					})
-					return id, err
-				}
-			}
-			consumer, err := client.NewClient(client.SetClientApplication(application())) // with the default timeout of 3 s
-			require.NoError(t, err)
-			conn, err := consumer.NewService(&withoutIDL{}, append(p.client,
-				client.WithInterface(p.iface(t)), client.WithURL("tri://"+p.serve(t, orders, nil)), client.WithFilter(dubbo.ConsumerFilter))...)
-			require.NoError(t, err)
-			var id int64
-			require.NoError(t, conn.CallUnary(t.Context(), []any{"order-1"}, &id, "Place"))
-			assert.EqualValues(t, 17, id)
-
-			const warning = "a repeated call begins a transaction"
-			if !withKey {
-				assert.Contains(t, log.String(), warning)
-				return
-			}
-			assert.NotContains(t, log.String(), warning)
-			var placed int
-			require.NoError(t, db.QueryRow("SELECT count(*) FROM orders").Scan(&placed))
-			assert.Equal(t, 1, placed)
-		})
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -43,7 +44,7 @@ func (h *Talker) Repeat(ctx context.Context, w *word, s *triple_protocol.ServerS
 		if err != nil {
 			return err
 		}
-		if err := s.Send(wrapperspb.String(answer)); err != nil {
+		if err := s.Send(wrapperspb.String(answer)); err != nil || w.Value == "once" {
 			return err
 		}
 	}
@@ -178,4 +179,71 @@ func TestAStreamOfAMalformedTransactionIsRefused(t *testing.T) {
 	assert.Equal(t, triple_protocol.CodeInvalidArgument, triple_protocol.CodeOf(err))
 	_ = s.CloseRequest()
 	_ = s.CloseResponse()
+}
+
+// Each kind of stream passes the tests of unary calls. Its handler runs once, for the first message.
+func TestReceiptsOfStreams(t *testing.T) {
+	for kind, call := range map[string]func(context.Context, *client.Connection) error{
+		"client": func(ctx context.Context, conn *client.Connection) error {
+			raw, err := conn.CallClientStream(ctx, "Gather")
+			if err != nil {
+				return err
+			}
+			s := raw.(*triple_protocol.ClientStreamForClient)
+			_ = s.Send(wrapperspb.String("a")) // CloseAndReceive returns the reason for a failure.
+			return s.CloseAndReceive(triple_protocol.NewResponse(new(word)))
+		},
+		"server": func(ctx context.Context, conn *client.Connection) error {
+			raw, err := conn.CallServerStream(ctx, wrapperspb.String("once"), "Repeat")
+			if err != nil {
+				return err
+			}
+			s := raw.(*triple_protocol.ServerStreamForClient)
+			defer s.Close()
+			for s.Receive(new(word)) {
+			}
+			return s.Err()
+		},
+		"both": func(ctx context.Context, conn *client.Connection) error {
+			raw, err := conn.CallBidiStream(ctx, "Talk")
+			if err != nil {
+				return err
+			}
+			s := raw.(*triple_protocol.BidiStreamForClient)
+			defer s.CloseResponse()
+			_ = s.Send(wrapperspb.String("a")) // Receive returns the reason for a failure.
+			_ = s.CloseRequest()
+			for err == nil {
+				err = s.Receive(new(word))
+			}
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
+				conn := talker(t, &Talker{func(ctx context.Context, w string) (string, error) { return w, fn(ctx) }})
+				return func(ctx context.Context) error { return call(ctx, conn) }
+			})
+		})
+	}
+}
+
+func TestTheWorkOfAStreamCountsOnceItHasReplied(t *testing.T) {
+	ctx, tx := carrytest.Begin(t, true)
+	written := make(chan struct{}, 1)
+	conn := talker(t, &Talker{func(ctx context.Context, w string) (string, error) {
+		defer func() { written <- struct{}{} }()
+		return w, tx.Write(ctx)
+	}})
+	s := open(ctx, t, conn)
+	defer s.CloseResponse()
+	defer s.CloseRequest()
+	require.NoError(t, s.Send(wrapperspb.String("a")))
+	<-written
+	assert.Equal(t, "orphan", tx.Branches())
+	require.NoError(t, s.Receive(new(word)))
+	assert.Equal(t, "known", tx.Branches())
 }

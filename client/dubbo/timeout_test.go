@@ -225,6 +225,7 @@ func TestAnAttemptDoesNotBeginToWriteAfterTheTimeout(t *testing.T) {
 	}), "after a branch")
 	assert.NoError(t, attempt(map[string]any{}, func(ctx context.Context) error {
 		_, call := carry.Send(ctx, "points/add", nil)
+		call.ExpectNoReceipt()
 		return call.Done(nil)
 	}), "after a call")
 	assert.NoError(t, attempt(map[string]any{carry.KeyCall: ";timeout=86400000"}, nothing), "a one-way call of the starter")

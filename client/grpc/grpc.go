@@ -65,8 +65,11 @@ func ServerOptions(p carry.Policy) []gogrpc.ServerOption {
 }
 
 // UnaryClient is a grpc.UnaryClientInterceptor that passes the global transaction of ctx to the called service. It
-// leaves other metadata unchanged, and does not change calls outside of a transaction.
+// leaves other metadata unchanged. A call outside of a transaction gets an ID instead: see carry.KeyCallID.
 func UnaryClient(ctx context.Context, method string, request, reply any, conn *gogrpc.ClientConn, invoke gogrpc.UnaryInvoker, opts ...gogrpc.CallOption) (err error) {
+	if xid.FromContext(ctx) == "" {
+		ctx = identify(ctx, method)
+	}
 	if xid.Owner(ctx) == "" {
 		return invoke(ctx, method, request, reply, conn, opts...)
 	}
@@ -110,7 +113,10 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 // If a call cannot join its transaction, it fails with INVALID_ARGUMENT and the reason, unless p says to handle it
 // outside of any transaction.
 func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
-	return func(ctx context.Context, request any, _ *gogrpc.UnaryServerInfo, handle gogrpc.UnaryHandler) (any, error) {
+	return func(ctx context.Context, request any, info *gogrpc.UnaryServerInfo, handle gogrpc.UnaryHandler) (any, error) {
+		if info != nil {
+			ctx = takeCallID(ctx, info.FullMethod)
+		}
 		ctx, in, err := joinIncomingCall(ctx, p)
 		if err != nil {
 			return nil, err

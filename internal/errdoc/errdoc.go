@@ -28,6 +28,7 @@ const (
 	OutcomeUnknown Entry = "docs/errors.md#tmerroutcomeunknown"
 	Heuristic      Entry = "docs/errors.md#tmerrheuristic"
 	Committed      Entry = "docs/errors.md#tmerrcommitted"
+	RepeatedCall   Entry = "docs/errors.md#tmerrrepeatedcall"
 	Refused        Entry = "docs/errors.md#tmerrrefused"
 
 	LocalWrite        Entry = "docs/errors.md#datasourceerrlocalwrite"
@@ -41,7 +42,6 @@ const (
 
 	NothingTookPart Entry = "docs/errors.md#nothing-took-part"
 	LostContext     Entry = "docs/errors.md#request-without-context"
-	RepeatedCall    Entry = "docs/errors.md#repeated-call-without-a-key"
 	PoolLimit       Entry = "docs/errors.md#setmaxopenconns"
 )
 

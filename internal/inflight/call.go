@@ -190,17 +190,3 @@ func WithDelivery(ctx context.Context) context.Context {
 
 // IsDelivery reports whether ctx comes from WithDelivery.
 func IsDelivery(ctx context.Context) bool { return ctx.Value(deliveryKey{}) != nil }
-
-type repeatedCallKey struct{}
-
-// WithRepeatedCall marks ctx as the context of a handler whose caller has sent this call of the named method before. An
-// empty method removes the mark.
-func WithRepeatedCall(ctx context.Context, method string) context.Context {
-	return context.WithValue(ctx, repeatedCallKey{}, method)
-}
-
-// RepeatedCall returns the method that was passed to WithRepeatedCall, or "".
-func RepeatedCall(ctx context.Context) string {
-	method, _ := ctx.Value(repeatedCallKey{}).(string)
-	return method
-}

@@ -2,6 +2,7 @@ package txlabel
 
 import (
 	"context"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -22,6 +23,8 @@ type Check struct {
 	// RetryOf and Inside are sent with a begin. RetryOf is the XID of the transaction that the new transaction retries,
 	// and Inside is the XID of a suspended outer transaction. See ext.Begin.
 	RetryOf, Inside string
+	// Once is sent with a begin if its Key is set.
+	Once CallKey
 	// Answered is true if the coordinator has responded to the request itself. It is false if the outcome is unknown,
 	// or known only from a status query.
 	Answered bool
@@ -30,6 +33,15 @@ type Check struct {
 	// Undoing is from the response to a commit, a rollback or a status query.
 	Undoing ext.Undoing
 	ext.Verdict
+}
+
+// CallKey holds the call key of a begin request, and the coordinator's answer to it. See ext.Begin.
+type CallKey struct {
+	Key     string
+	Attempt int64
+	Keep    time.Duration
+	// Holder is the response. If its KeyHolder is set, no transaction has begun.
+	Holder ext.Begun
 }
 
 type checkKey struct{}

@@ -78,6 +78,8 @@ var examples = []example{
 	golden(ParseVerdict, Verdict{Compared: true, Mismatch: "why", Kind: HazardOrphan}, "qiao-compared=1&qiao-mismatch=why&qiao-hazard=orphan-branch"),
 	golden(ParseVerdict, Verdict{Call: "POST /a"}, "qiao-call=POST /a"),
 	golden(ParseKeepAlive, KeepAlive{"a:8091:42"}, "qiao-keep-alive=a:8091:42"),
+	golden(ParseBegin, Begin{CallKey: "K7/0", Attempt: 1 << 62, Keep: Millis{135_000, true}}, "qiao-attempt=4611686018427387904&qiao-call-key=K7/0&qiao-keep=135000"),
+	golden(ParseBegun, Begun{Attempt: 5, KeyHolder: "a:8091:42"}, "qiao-attempt=5&qiao-holder=a:8091:42"),
 	golden(ParseBegin, Begin{KeepAlive: true}, "qiao-keep-alive=1"),
 	golden(ParseIdentified, Identified{"a:1,b:1"}, "qiao-coordinator=a:1,b:1"),
 	golden(ParseReportHazard, ReportHazard{HazardLateWrite, "why", 3, "order-7", "/Take", "stock", 42},

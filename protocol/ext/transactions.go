@@ -67,6 +67,13 @@ type Begin struct {
 	// The transaction may commit only if the rows that it has read are unchanged. Unless the response has the same flag,
 	// the node cannot validate reads, and the client must not use the transaction.
 	Repeatable bool `head:"qiao-repeatable"`
+	// A key of the [call that the client is handling](#repeated-calls). The node gives each key of an application to one
+	// transaction. If the key is taken, no transaction begins: see Begun.
+	CallKey string `head:"qiao-call-key"`
+	// Sent with `qiao-call-key`: a positive random number of up to 63 bits, which identifies this run of the handler.
+	Attempt int64 `head:"qiao-attempt"`
+	// Sent with `qiao-call-key`: how long the key stays taken after the transaction's timeout. The sum is at most a day.
+	Keep Millis `head:"qiao-keep"`
 }
 
 // Head encodes e.
@@ -79,13 +86,20 @@ func (e Begin) Head() Head {
 		protocol.HeadTimeout, e.Timeout.text(),
 		protocol.HeadRetryOf, e.RetryOf,
 		protocol.HeadInside, e.Inside,
+		protocol.HeadCallKey, e.CallKey,
+		protocol.HeadAttempt, numberText(e.Attempt, e.Attempt != 0),
+		protocol.HeadKeep, e.Keep.text(),
 		protocol.HeadRepeatable, flagText(e.Repeatable))
 }
 
 // ParseBegin decodes h.
 func ParseBegin(h Head) Begin {
 	timeout, valid := parseNumber(h[protocol.HeadTimeout], 64)
+	attempt, _ := parseNumber(h[protocol.HeadAttempt], 64)
 	return Begin{
+		CallKey:     h[protocol.HeadCallKey],
+		Attempt:     attempt,
+		Keep:        parseMillis(h[protocol.HeadKeep]),
 		BusinessKey: h[protocol.HeadBusinessKey],
 		Idempotency: h[protocol.HeadClaim],
 		Checked:     h[protocol.HeadChecked] != "",
@@ -121,16 +135,28 @@ func (e Begin) LongTimeout(body int32) Millis {
 type Begun struct {
 	// The timeout that applies instead of the timeout in the request's body.
 	Timeout Millis `head:"qiao-timeout"`
+	// The `qiao-attempt` of the begin that has taken the request's `qiao-call-key`, which may be this begin. If it is
+	// missing, the node has ignored the key.
+	Attempt int64 `head:"qiao-attempt"`
+	// The XID of an earlier transaction that has the request's `qiao-call-key`. No transaction has begun, and the XID in
+	// the body is empty.
+	KeyHolder string `head:"qiao-holder"`
 	Verdict
 }
 
 // Head encodes e.
 func (e Begun) Head() Head {
-	return putNonEmpty(e.Verdict.Head(), protocol.HeadTimeout, e.Timeout.text())
+	return putNonEmpty(e.Verdict.Head(),
+		protocol.HeadTimeout, e.Timeout.text(),
+		protocol.HeadAttempt, numberText(e.Attempt, e.Attempt != 0),
+		protocol.HeadHolder, e.KeyHolder)
 }
 
 // ParseBegun decodes h.
-func ParseBegun(h Head) Begun { return Begun{ParseBegin(h).Timeout, ParseVerdict(h)} }
+func ParseBegun(h Head) Begun {
+	echoed := ParseBegin(h)
+	return Begun{Timeout: echoed.Timeout, Attempt: echoed.Attempt, KeyHolder: h[protocol.HeadHolder], Verdict: ParseVerdict(h)}
+}
 
 // Commit is sent with GlobalCommit.
 type Commit struct {

@@ -18,6 +18,7 @@ func TestNoRelianceOnInternals(t *testing.T) {
 		"datasource/pgx/tx.go",              // pgx.Tx must return a pgx.LargeObjects, which has no constructor
 		"internal/connwait/connwait.go",     // database/sql does not expose the callers that wait for a connection
 		"internal/testing/bubble/server.go", // only for tests; it uses a field of Qiao's own client, and the tests panic if that is renamed
+		"client/dubbo/javastatus.go",        // wraps dubbo-go's HTTP client; if it misses that, an error lacks Java's message
 		"internal/txstack/txstack.go",       // looks for its own marker; if it misses that, a warning is lost, or DDL in a transaction counts as a migration
 		"tm/enclosing.go",                   // looks for Qiao's own functions; if it misses them, a statement only waits longer
 	}

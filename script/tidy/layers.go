@@ -102,7 +102,7 @@ func Packages() []Package {
 			[]string{"server/api", "server/backup", "storage/archive/sqlite", "server/signon", "server/console", "server/gateway", "server/internal/elected", "server/config", "client/naming", "internal/certs"}},
 		{"server/config", false, "the server's configuration: parsing, validation, defaults", []string{"server/operator", "server/internal/allowlist", "client/centre", "internal/textfile", "internal/duration", "internal/placeholder"}},
 
-		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/safeguard", "internal/txlabel", "internal/txstack"}},
+		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/safeguard", "internal/txlabel", "internal/txstack", "internal/sqlctx"}},
 		{"rm", false, "the Resource interface, and a resource manager's requests to the coordinator", []string{"protocol/ext", "internal/backlog", "internal/inflight", "internal/phasetwo", "internal/rowdiff"}},
 		{"rm/internal/sharecheck", false, "lets a fence refuse an argument that phase one shares with phase two", nil},
 		{"rm/action", false, "shared by branches whose phases are functions: argument, time limit, repetition",
@@ -233,7 +233,7 @@ func Packages() []Package {
 		{"client/carry", false, "the transaction data that a call carries, and how the receiver treats it", []string{"internal/callfault", "protocol/xid", "internal/inflight", "internal/phasetwo", "internal/sqlctx", "internal/txstack", "client/internal/claim"}},
 		{"client/grpc", false, "carries the transaction over gRPC, unary and streams", []string{"client/carry"}},
 		{"client/dubbo", false, "carries the XID over dubbo-go, and TCC actions called through it; a module of its own",
-			[]string{"client/carry", "client/dubbo/internal/dubboerr", "rm/tcc"}},
+			[]string{"client/carry", "client/dubbo/internal/dubboerr", "rm/tcc", "tm"}},
 		{"client/dubbo/internal/dubboerr", false, "classifies the errors of dubbo-go's calls", nil},
 		{"client/dubbo/sagaservice", false, "calls the services of sagas over Dubbo, by generic calls", []string{"client/dubbo", "saga", "internal/exactjson"}},
 		{"client/dubbo/internal/dubbojava", false, "tests in which Dubbo Java and Go join each other's transactions", nil},

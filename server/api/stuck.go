@@ -161,7 +161,7 @@ func describeBlocker(b *coordinator.Blocker) string {
 func (s *Server) describeDisconnected(state *storage.State) string {
 	// Only a transaction that was begun over HTTP has this label. Its application
 	// needs no connection.
-	overHTTP := state.Global.Labels.Get(storage.LabelClaim) != ""
+	overHTTP := state.Global.BegunOverHTTP()
 	if id := state.Global.ApplicationID; id != "" && !overHTTP && !s.cfg.Peers.HasApplication(id) {
 		return "; no process of " + id + ", which has to decide it, is connected to this server: it may have died"
 	}

@@ -176,6 +176,8 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 	var labels storage.Labels
 	if from.overHTTP() {
 		labels = labels.With(storage.LabelClaim, extension.Idempotency)
+	} else if extension.CallKey != "" {
+		labels = withCallKey(labels, from.ApplicationID, extension, m.TimeoutMillis, c.cfg.Clock())
 	}
 	longTimeout := extension.LongTimeout(m.TimeoutMillis)
 	if longTimeout.Valid {
@@ -191,6 +193,9 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, businessKey),
 			Tracked: c.cfg.Leads && c.cfg.Elects,
 		},
+	}
+	if extension.CallKey != "" {
+		b.attempt = extension.Attempt
 	}
 	b.repeatable = extension.Repeatable && c.tracksReads()
 	if extension.KeepAlive {
@@ -233,6 +238,8 @@ type beginRequest struct {
 	checked bool // the client asks whether this node can compare the branches with its list of work at the commit
 	// repeatable is true if the client asks for repeatable reads, and this node can validate them.
 	repeatable bool
+	// attempt is the request's ext.Begin.Attempt, if it has a call key.
+	attempt int64
 	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
 	longTimeout ext.Millis
 	// lease is set if the client has promised to send keep-alives. The transaction
@@ -246,6 +253,10 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	c := b.c
 	c.stats.begins.add(c.cfg.Clock().Sub(b.receivedAt))
 	if claimed, ok := errors.AsType[*storage.Claimed](err); ok {
+		if !b.http {
+			b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK()}, keyTaken(claimed.Earlier).Head())
+			return
+		}
 		// An earlier begin has used the same idempotency key, so reply with the XID of that transaction.
 		b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: claimed.Earlier.XID},
 			ext.Begin{Idempotency: claimed.Earlier.String()}.Head())
@@ -261,7 +272,7 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 		if b.repeatable {
 			c.repeatable.begin(result.XID, b.event.Labels.Get(storage.LabelRetryOf))
 		}
-		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked, Validates: b.repeatable}, Timeout: b.longTimeout}.Head())
+		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked, Validates: b.repeatable}, Timeout: b.longTimeout, Attempt: b.attempt}.Head())
 		return
 	}
 	// Pass an empty Reply, so that a refusal is not reported as permanent: if the XID was in use, a retry gets a new

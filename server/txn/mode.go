@@ -67,11 +67,11 @@ func IsSaga(s *storage.State) bool {
 // complete. The coordinator may then reply to the begin before it is durable (presumed abort).
 //
 // This excludes a saga, whose application has such work even before the first
-// branch. It also excludes a transaction with an idempotency key (LabelClaim),
-// because only the store can check that the key is unused.
+// branch. It also excludes a transaction that was begun over HTTP, whose caller
+// relies on its idempotency key being stored.
 func MayBeLost(s *storage.State) bool {
 	hasNoWork := phaseOf(s) == undecided && len(s.Branches) == 0 && !IsSaga(s)
-	return hasNoWork && s.Global.Labels.Get(storage.LabelClaim) == ""
+	return hasNoWork && !s.Global.BegunOverHTTP()
 }
 
 // nothingToDo reports whether a branch needs no phase-two request, because its local transaction failed or was

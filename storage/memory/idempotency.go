@@ -79,6 +79,13 @@ func (c *idempotencyKeys) expire(now int64) {
 	}
 }
 
+// HasKey reports whether a transaction has taken the idempotency key.
+func (s *Store) HasKey(key [16]byte) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.idempotencyKeys.byKey[key] != nil
+}
+
 // expiresKeys reports whether b adds no branches and is late enough to make some
 // idempotency keys expire. Store.Reserve, which enforces the memory limit, admits
 // such a begin even when memory is full. Only batches advance the store's clock, so

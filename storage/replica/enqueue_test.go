@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/quorum"
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
@@ -41,4 +42,27 @@ func TestATransferKeepsWhatIsQueued(t *testing.T) {
 		}
 		t.Log(len(queued), "were queued")
 	}
+}
+
+// The coordinator replies to an enqueued begin at once. So only a begin that will get its idempotency key may be enqueued.
+func TestABeginWhoseKeyIsInUseIsNotEnqueued(t *testing.T) {
+	n := newNode(t, "a")
+	c := cluster{n}
+	n.start(c.members()...)
+	store := c.leader(t).get()
+	begin := func(id int64) *storage.Batch {
+		b := storetest.Life(id)[0]
+		claim := storage.Claim{Key: [16]byte{1}, ExpiresAt: b.At + time.Hour.Milliseconds()}
+		b.Global.Labels = b.Global.Labels.With(storage.LabelClaim, claim.String())
+		return b
+	}
+	first, written := begin(1), make(chan error, 1)
+	eventually(t, "the log accepts the first begin", func() bool { return store.Enqueue(first, func(err error) { written <- err }) == nil })
+	require.Error(t, store.Enqueue(begin(2), func(error) {}), "the key is enqueued")
+	require.NoError(t, <-written)
+	require.Error(t, store.Enqueue(begin(3), func(error) {}), "the key is stored")
+
+	var claimed *storage.Claimed
+	require.ErrorAs(t, store.Apply(t.Context(), begin(3)), &claimed)
+	require.Equal(t, first.XID, claimed.Earlier.XID)
 }

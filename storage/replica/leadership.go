@@ -25,6 +25,9 @@ type Leadership struct {
 	ended        chan struct{}
 	end          func() // closes ended; may be called more than once
 
+	// queuedKeys is the set of idempotency keys whose begins are enqueued, and not yet applied.
+	queuedKeys sync.Map
+
 	// These fields hand the coordinator's memory over: see bequest.go.
 	awaitsRetire, sealed atomic.Bool
 	retired              chan struct{}
@@ -111,6 +114,34 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	case m.lastLatency.Load() > int64(slowAfter):
 		return errSlow
 	}
+	if claim, ok := b.Claim(); ok {
+		return l.enqueueWithKey(b, claim.Key, done)
+	}
+	return l.enqueue(b, done)
+}
+
+var errKeyInUse = errors.New("another begin has the same idempotency key")
+
+// enqueueWithKey enqueues a begin unless its idempotency key is stored or enqueued. The caller then has to wait for the
+// begin's result, which names the key's transaction.
+func (l *Leadership) enqueueWithKey(b *storage.Batch, key [16]byte, done func(error)) error {
+	if _, queued := l.queuedKeys.LoadOrStore(key, nil); queued {
+		return errKeyInUse
+	}
+	err := errKeyInUse
+	if !l.machine.state.HasKey(key) {
+		err = l.enqueue(b, func(err error) {
+			l.queuedKeys.Delete(key)
+			done(err)
+		})
+	}
+	if err != nil {
+		l.queuedKeys.Delete(key)
+	}
+	return err
+}
+
+func (l *Leadership) enqueue(b *storage.Batch, done func(error)) error {
 	r, err := l.prepareRequest(b, done)
 	if err != nil {
 		return err

@@ -26,19 +26,19 @@ import (
 type thrower struct{ base.BaseInvoker }
 
 func (*thrower) Invoke(_ context.Context, inv base.Invocation) result.Result {
-	*inv.Reply().(*any) = java_exception.NewIllegalStateException("sold out")
+	*inv.ParameterRawValues()[0].(*any) = java_exception.NewIllegalStateException("sold out")
 	return &result.RPCResult{}
 }
 
-// The filter must turn an exception in the result into an error, so that the transaction's function returns that error.
+// The filter must turn an exception in the result into an error, also outside of a transaction.
 func TestExceptionsAsResults(t *testing.T) {
 	url, err := common.NewURL("tri://127.0.0.1:1/test.thrower")
 	require.NoError(t, err)
 	filter, ok := extension.GetFilter(dubbo.ConsumerFilter)
 	require.True(t, ok)
 	var reply any
-	inv := invocation.NewRPCInvocationWithOptions(invocation.WithMethodName(constant.Generic), invocation.WithReply(&reply))
-	answer := filter.Invoke(xid.NewContext(t.Context(), "127.0.0.1:8091:7"), &thrower{*base.NewBaseInvoker(url)}, inv)
+	inv := invocation.NewRPCInvocationWithOptions(invocation.WithMethodName(constant.Generic), invocation.WithParameterRawValues([]any{&reply}))
+	answer := filter.Invoke(t.Context(), &thrower{*base.NewBaseInvoker(url)}, inv)
 	require.ErrorContains(t, answer.Error(), "sold out")
 	assert.Nil(t, reply)
 }

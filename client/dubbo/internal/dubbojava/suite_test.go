@@ -87,6 +87,8 @@ func TestDubboJava(t *testing.T) {
 	t.Run("odd attachments", w.testOddAttachments)
 	t.Run("Java in the middle", w.testMiddle)
 	t.Run("generic calls", w.testGeneric)
+	t.Run("Java's exceptions", w.testExceptions)
+	t.Run("errors of Protobuf services", w.testProtobufErrors)
 	// This runs before any process is killed, because dubbo-go's calls fail as long as its pool has dead sessions.
 	t.Run("outside of a transaction", w.testOutside)
 	t.Run("the Go provider is killed between the phases", w.testGoKilled)

@@ -1,6 +1,7 @@
 package qiao.dubbo;
 
 import com.alibaba.fastjson.JSONObject;
+import com.google.protobuf.StringValue;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -55,6 +56,9 @@ class Commands {
                 JSONObject attachments = c.getJSONObject("attachments");
                 attachments.forEach((key, value) -> RpcContext.getClientAttachment().setObjectAttachment(key, value));
                 a.put("outcome", transfers.at(c.getString("bank"), Bank.class).add(c.getString("owner"), c.getLongValue("money")));
+                break;
+            case "message":
+                transfers.at(c.getString("desk"), Desk.class).message(StringValue.of("a seat"));
                 break;
             default:
                 throw new IllegalArgumentException("unknown op " + c);
