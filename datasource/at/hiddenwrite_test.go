@@ -106,18 +106,36 @@ func TestFunctionsThatTheSchemaCalls(t *testing.T) {
 	assert.Equal(t, "99\n", e.dump("SELECT n FROM account UNION SELECT no FROM receipt"))
 }
 
+// A view, a policy or a SECURITY DEFINER function may use a schema that the user may not use.
+func TestCodeInAPrivateSchemaIsInspected(t *testing.T) {
+	e := onPostgres(t, settings{asWritten: true}, accountWithFunctions(schema.PostgreSQL,
+		"CREATE SCHEMA private", "CREATE TABLE private.rate (n INT)", "INSERT INTO private.rate VALUES (2)",
+		"CREATE VIEW private.charged AS SELECT spend(1) AS n", "CREATE VIEW charged AS SELECT n FROM private.charged",
+		"CREATE VIEW rates AS SELECT n FROM private.rate",
+		"CREATE FUNCTION rate() RETURNS INT STABLE SECURITY DEFINER LANGUAGE sql AS 'SELECT n FROM private.rate'",
+		"ALTER TABLE account ENABLE ROW LEVEL SECURITY", "CREATE POLICY rated ON account USING (rate() > 0)")...)
+	service := e.asUser("GRANT ALL ON ALL TABLES IN SCHEMA public TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+	ctx, x := service.global()
+	service.exec(ctx, "UPDATE account SET n = rate() + (SELECT n FROM rates)")
+	service.refuses(ctx, "SELECT * FROM charged", "the function spend")
+	service.tc.rollback(x)
+	assert.Equal(t, "100\n", e.dump("SELECT n FROM account"))
+}
+
 func TestEffectsOutsideOfTables(t *testing.T) {
 	e := onPostgres(t, settings{asWritten: true}, "SELECT lo_from_bytea(7007, 'text')", "CREATE SEQUENCE numbers",
 		`CREATE EXTENSION "uuid-ossp"`, "CREATE EXTENSION pgcrypto", "CREATE EXTENSION dblink", "CREATE EXTENSION tablefunc",
 		"CREATE FUNCTION ship() RETURNS void LANGUAGE plpgsql AS 'BEGIN NOTIFY orders; END'",
+		"CREATE FUNCTION announce(channel TEXT) RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE format('NOTIFY %I', channel); END$$",
 		"CREATE FUNCTION archive() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE TABLE archive (id INT); END'",
-		"CREATE FUNCTION flag(notify BOOL) RETURNS BOOL LANGUAGE plpgsql AS 'BEGIN notify := CASE WHEN true THEN notify END; RETURN notify; END'")
+		"CREATE FUNCTION flag(notify BOOL) RETURNS BOOL LANGUAGE plpgsql AS 'BEGIN notify := CASE WHEN true THEN notify AND true ELSE notify END; RETURN notify; END'")
 	ctx, _ := e.global()
 	for statement, function := range map[string]string{
 		"SELECT lo_unlink(7007)": "lo_unlink", "SELECT pg_catalog.lo_put(7007, 0, 'XXXX')": "lo_put",
 		"SELECT pg_notify('orders', 'ship order 7')": "pg_notify", "NOTIFY orders, 'ship order 7'": "pg_notify", "SELECT ship()": "pg_notify",
 		"SELECT pg_logical_emit_message(true, 'orders', 'ship')":                   "pg_logical_emit_message",
 		"SELECT dblink_exec('no connection of this name', 'SELECT 1') WHERE false": "dblink_exec", "SELECT archive()": "archive",
+		"SELECT announce('orders')": "pg_notify",
 	} {
 		e.refuses(ctx, statement, "the function "+function)
 	}

@@ -77,6 +77,9 @@ func readPostgresFunction(ctx context.Context, conn Queryer, call sqlparse.Call)
 // setStatement matches SET and RESET in a function's body.
 var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
 
+// quotedNotify matches a notification in the text that a function passes to EXECUTE.
+var quotedNotify = regexp.MustCompile(`(?i)['$]\s*NOTIFY\s|\bpg_notify\s*\(`)
+
 // addPostgresBody adds the properties of a VOLATILE function in SQL or PL/pgSQL.
 func (f *Function) addPostgresBody(name, body string) {
 	procedural := sqlparse.ProceduralOf(body)
@@ -86,6 +89,9 @@ func (f *Function) addPostgresBody(name, body string) {
 		f.Writer = name
 	case writes:
 		f.Dynamic = name
+		if quotedNotify.MatchString(body) { // The read-only mode in which AT runs dynamic SQL allows notifications.
+			f.Calls = append(f.Calls, sqlparse.Call{Name: "pg_notify"})
+		}
 	}
 	f.Catches = f.Catches || procedural.Catches
 	f.Sets = f.Sets || writes || setStatement.MatchString(body)
@@ -93,14 +99,18 @@ func (f *Function) addPostgresBody(name, body string) {
 
 // postgresRelationQuery returns the texts that the server runs when a statement reads a relation: the query of a view, and
 // the conditions of a table's policies. The first column is 1 for a view.
-const postgresRelationQuery = `SELECT 1, pg_catalog.pg_get_viewdef(c.oid)::text FROM pg_catalog.pg_class AS c
-		WHERE c.oid = to_regclass($1::text)::oid AND c.relkind = 'v' AND c.oid >= 16384
-	UNION ALL SELECT 0, pg_catalog.pg_get_expr(polqual, polrelid)::text FROM pg_catalog.pg_policy
-		WHERE polrelid = to_regclass($1::text)::oid AND polcmd IN ('r', '*') AND row_security_active(polrelid)`
+//
+// A qualified name is looked up by hand. to_regclass fails for a schema that the user may reach only through a view or function.
+const postgresRelationQuery = `WITH named (oid) AS (SELECT CASE WHEN $1::text = '' THEN to_regclass(quote_ident($2::text))::oid
+		ELSE (SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+			WHERE n.nspname = $1::text::name AND c.relname = $2::text::name) END)
+	SELECT 1, pg_catalog.pg_get_viewdef(oid)::text FROM named JOIN pg_catalog.pg_class USING (oid) WHERE relkind = 'v' AND oid >= 16384
+	UNION ALL SELECT 0, pg_catalog.pg_get_expr(polqual, polrelid)::text FROM named JOIN pg_catalog.pg_policy ON polrelid = named.oid
+		WHERE polcmd IN ('r', '*') AND row_security_active(polrelid)`
 
 // readPostgresRelation implements catalogue.readRelation.
 func readPostgresRelation(ctx context.Context, conn Queryer, call sqlparse.Call) (f Function, _ error) {
-	rows, err := conn.Query(ctx, postgresRelationQuery, schema.PostgreSQL.QuoteTable(call.Schema, call.Name))
+	rows, err := conn.Query(ctx, postgresRelationQuery, call.Schema, call.Name)
 	for _, row := range rows {
 		r := catalogueRow{values: row}
 		f.View = r.number(0) == 1

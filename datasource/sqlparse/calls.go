@@ -167,7 +167,8 @@ var schemaWords = []string{"CREATE", "ALTER", "DROP", "GRANT", "REVOKE", "REASSI
 func (s *source) beginsCommand(i int) bool {
 	_, followedByName := s.name(i + 1)
 	mayBegin := i == 0 || s.punct(i-1, ';') || s.isOneOf(i-1, []string{"BEGIN", "THEN", "ELSE", "LOOP"})
-	return mayBegin && followedByName && !s.isOneOf(i+1, []string{"END", "ELSE", "WHEN"})
+	inExpression := !s.word(i, "CREATE") && s.isOneOf(i+1, []string{"END", "ELSE", "WHEN", "AND", "OR", "IS", "IN", "NOT", "LIKE", "BETWEEN"})
+	return mayBegin && followedByName && !inExpression
 }
 
 // quotedQuery matches the start of a query inside an ordinary or dollar-quoted string literal.
