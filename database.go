@@ -156,7 +156,8 @@ func (a *App) createUndoTable(ctx context.Context, cfg DBConfig) error {
 }
 
 // AllowLocal returns a context whose writes are accepted outside of a global transaction. They need no coordinator, and
-// are never rolled back. If ctx carries a transaction, the writes still belong to it.
+// are never rolled back. If ctx carries a transaction, the writes still belong to it. In a TCC action, it permits
+// writes without the fence.
 //
 // Use it to add new rows, such as seed data. To change rows that global transactions change too, use [App.Run]: a local
 // write does not wait for those transactions, and can block their rollback.

@@ -146,7 +146,7 @@ func TestActionsChangeRowsOfTheirOwnTransaction(t *testing.T) {
 		w := newWorld(t, impatient(driver, dsn))
 		for end, want := range map[bool]int{false: 111, true: 0} {
 			row := w.newRow(t)
-			a := w.action(false, w.remote(add(row, 10)), add(row, 100), w.remote(add(row, -10)))
+			a := w.action(false, w.remote(add(row, 10)), w.remote(add(row, 100)), w.remote(add(row, -10)))
 			err := w.runToEnd(t, add(row, 1), w.try(a), failIf(end))(t.Context(), w.db)
 			assert.Equal(t, end, err != nil, err)
 			assert.Equal(t, want, w.balance(t, row))

@@ -30,6 +30,7 @@ const (
 	needsOwnTx    rule = "transaction of its own"
 	needsRunOrTag rule = "wrap such local work in Run"
 	needsCommit   rule = "after Run has returned"
+	needsFence    rule = "fence.Setup"
 	needsConfirm  rule = "put it in Confirm"
 )
 
@@ -88,7 +89,6 @@ func (w *world) sagaModes() (modes []outerMode) {
 }
 
 func (w *world) tccModes(t *testing.T) (modes []outerMode) {
-	outside := rules{separate, separate, needsRun}
 	absorb := func(phase func(context.Context, int) error, result *outcome) func(context.Context, int) error {
 		return func(ctx context.Context, arg int) error {
 			result.set(phase(ctx, arg))
@@ -96,8 +96,9 @@ func (w *world) tccModes(t *testing.T) (modes []outerMode) {
 		}
 	}
 	for prefix, fenced := range map[string]bool{"": false, "fenced ": true} {
-		inTry := rules{separate, separate, joins}
+		inTry, outside := rules{separate, needsFence, joins}, rules{separate, needsFence, needsRun}
 		if fenced {
+			outside.write = separate
 			inTry = outside
 		}
 		modes = append(modes, outerMode{name: prefix + "try", rules: inTry, isTry: true, hasLocalTx: fenced, around: func(inner, end work, result *outcome) work {
@@ -178,7 +179,7 @@ type innerWork struct {
 
 func (w *world) innerWorks(r outerMode) []innerWork {
 	message := r.write
-	if r.isTry {
+	if r.isTry && r.write != needsFence {
 		message = needsConfirm
 	}
 	return []innerWork{

@@ -265,7 +265,7 @@ func (s *lampShop) saveStaleValue() error {
 // tryOnLockedRow runs a TCC try whose write the rollback of another transaction would overwrite.
 func (s *lampShop) tryOnLockedRow() error {
 	ignore := func(context.Context, int) error { return nil }
-	try := func(ctx context.Context, _ int) error { return s.take(ctx) }
+	try := func(ctx context.Context, _ int) error { return s.take(qiao.AllowLocal(ctx)) }
 	action, err := tcc.Register(s.t.Context(), s.resources, tcc.Action[int]{Name: "take", Try: try, Confirm: ignore, Cancel: ignore})
 	require.NoError(s.t, err)
 	var tryErr error

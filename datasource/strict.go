@@ -46,9 +46,10 @@ const strictRemedy = "if a calling service has a transaction, add Qiao's middlew
 
 // AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Pass it to BeginTx,
 // or to an autocommit statement. If ctx carries a global transaction, the writes still belong to that transaction.
+// In a function of a TCC action, AllowLocal permits writes without the fence.
 func AllowLocal(ctx context.Context) context.Context {
 	if hasExplicitScope(ctx) {
-		return ctx
+		return sqlctx.WithoutAction(ctx)
 	}
 	return xid.NewContext(ctx, "")
 }
@@ -140,6 +141,7 @@ type strictTx struct {
 	joinable    bool          // it has run no statement yet
 	global      bool          // it belongs to a global transaction
 	allowsLocal bool          // its writes need no global transaction
+	action      wrap.ActionTx
 }
 
 // joinGlobalTx marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
@@ -153,6 +155,9 @@ func (c *strictConn) joinGlobalTx(ctx context.Context) {
 // check applies strict mode to a statement that is about to run. An error means that the statement must not run.
 func (c *strictConn) check(ctx context.Context, query string) (err error) {
 	c.joinGlobalTx(ctx)
+	if err := c.connector.CheckActionWrite(ctx, c.tx.action.Unfenced(ctx), query); err != nil {
+		return err
+	}
 	switch {
 	case c.tx.global || wrap.XID(ctx) != "":
 		err = c.connector.CheckGlobalWrite(ctx, query)
@@ -186,7 +191,7 @@ func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	if err != nil {
 		return nil, err
 	}
-	c.tx = strictTx{open: true, joinable: true, global: wrap.XID(ctx) != "", allowsLocal: hasExplicitScope(ctx)}
+	c.tx = strictTx{open: true, joinable: true, global: wrap.XID(ctx) != "", allowsLocal: hasExplicitScope(ctx), action: wrap.BeginActionTx(ctx)}
 	onEnd := func() error {
 		c.tx = strictTx{}
 		return nil
@@ -196,7 +201,7 @@ func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 
 func (c *strictConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if err := c.check(ctx, query); err != nil {
-		return nil, err
+		return refusedResult(err)
 	}
 	result, err := wrap.ExecText(ctx, c.Conn, query, args)
 	c.noteResult(ctx, query, err)
@@ -242,7 +247,7 @@ func (s *strictStmt) Query(args []driver.Value) (driver.Rows, error) {
 
 func (s *strictStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
 	if err := s.conn.check(ctx, s.query); err != nil {
-		return nil, err
+		return refusedResult(err)
 	}
 	result, err := s.Stmt.ExecContext(ctx, args)
 	s.conn.noteResult(ctx, s.query, err)

@@ -142,7 +142,7 @@ func TestStrictAcceptsTCCAndItsFence(t *testing.T) {
 	f, err := fence.New(s.db, "")
 	require.NoError(t, err)
 	phase := func(ctx context.Context, tx *sql.Tx, _ struct{}) error {
-		_, beside := s.db.ExecContext(ctx, increment)
+		_, beside := s.db.ExecContext(datasource.AllowLocal(ctx), increment)
 		_, within := tx.Exec(increment)
 		return errors.Join(beside, within)
 	}

@@ -128,6 +128,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		return fmt.Errorf("outbox: %w: put it in Confirm, or in the function of Run; "+
 			"to send it whatever the outcome, pass the context of tm.Suspend", ErrInTry)
 	}
+	ctx = sqlctx.WithoutAction(ctx) // A confirm needs no fence for a message, which may be delivered twice anyway.
 	created := time.Now().UnixMilli()
 	callfault.Put(wrap.XID(ctx), testedOutbox{o}) // This matters only in tests.
 	var immediate, delayed []any                  // the arguments of the INSERT statements for the two tables

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -28,7 +29,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
 		// Mark the context as deliberately outside of a transaction, so that a strict data source accepts its writes.
 		owner := xid.Owner(ctx)
-		return xid.Settling(xid.NewContext(ctx, ""), owner), Suspended{settlingXID: owner}
+		return xid.Settling(xid.NewContext(sqlctx.WithoutAction(ctx), ""), owner), Suspended{settlingXID: owner}
 	}
 	s = Suspended{
 		xid:        xid.Active(ctx),

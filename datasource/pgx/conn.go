@@ -3,6 +3,7 @@ package qiaopgx
 import (
 	"context"
 	"database/sql/driver"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // Conn is a connection that was acquired from a [Pool]. It has the methods of pgxpool.Conn, except that Raw replaces
@@ -97,9 +99,15 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	xid, _ := co.exec.BoundXID()
 	allowsLocal := c.tx != nil && (c.tx.allowsLocal || c.tx.ddl.Has(migration.OneTime))
 	checksLocalWrites := co.pool.strict != nil && xid == "" && !allowsLocal
-	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites /* askServer */)
+	unfenced := c.unfencedAction(ctx)
+	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites || unfenced != nil /* askServer */)
 	if err != nil {
 		return scope, err
+	}
+	if unfenced != nil {
+		if err := co.pool.strict.CheckActionWrite(ctx, unfenced, sql); err != nil {
+			return scope, err
+		}
 	}
 	if checksLocalWrites {
 		if err := co.pool.strict.CheckWrite(ctx, sql); err != nil {
@@ -125,6 +133,17 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 		return scope, c.checkIdle()
 	}
 	return scope, nil
+}
+
+// unfencedAction returns the action for which Config.Strict must check a statement, or nil.
+func (c *Conn) unfencedAction(ctx context.Context) *sqlctx.Action {
+	switch {
+	case c.checkout.pool.strict == nil:
+		return nil
+	case c.tx == nil:
+		return wrap.ActionTx{}.Unfenced(ctx)
+	}
+	return c.tx.action.Unfenced(ctx)
 }
 
 // checkIdle returns an error if the application has opened a transaction with a plain BEGIN statement. AT would
@@ -213,6 +232,9 @@ func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.Co
 	c.reclaim()
 	defer c.lend()
 	scope, err := c.enter(ctx, sql)
+	if errors.Is(err, sqlctx.ErrNothingToUndo) {
+		return tag, nil
+	}
 	if err != nil {
 		return tag, err
 	}

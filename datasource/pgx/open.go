@@ -30,6 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -156,5 +157,6 @@ func (c connector) ShareSource(s *exec.Source) {
 type writeChecker interface {
 	CheckWrite(ctx context.Context, query string) error
 	NoteDDL(query string, earlier migration.DDL) migration.DDL
+	CheckActionWrite(ctx context.Context, a *sqlctx.Action, query string) error
 	CheckGlobalWrite(ctx context.Context, query string) error
 }

@@ -315,6 +315,18 @@ func TestFence(t *testing.T) {
 	s.ok(f.Clean(t.Context(), time.Hour))
 }
 
+func TestAnActionCannotWriteWithoutTheFence(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil)
+	before := s.items()
+	write := func(ctx context.Context, _ int) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error { return errOf(tx.Exec(t.Context(), take, 1)) })
+	}
+	action, err := tcc.Register(t.Context(), s.client.RM(), tcc.Action[int]{Name: "take", Try: write, Confirm: write, Cancel: write})
+	require.NoError(t, err)
+	assert.ErrorIs(t, s.global(func(ctx context.Context) error { return action.Try(ctx, 1) }), datasource.ErrUnfencedWrite)
+	assert.Equal(t, before, s.items())
+}
+
 func TestRefusalAbortsBatch(t *testing.T) {
 	s := newShop(t, datasource.Config{}, nil)
 	before := s.items()

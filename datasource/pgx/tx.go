@@ -76,7 +76,7 @@ func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 		c.checkout.callContext = nil
 		return nil, err
 	}
-	c.tx = &tx{conn: c, inner: inner, allowsLocal: ctx.Value(xid.ContextKey) != nil}
+	c.tx = &tx{conn: c, inner: inner, allowsLocal: ctx.Value(xid.ContextKey) != nil, action: wrap.BeginActionTx(ctx)}
 	return c.tx, nil
 }
 
@@ -88,6 +88,7 @@ type tx struct {
 	// even outside of a global transaction. That is so if the context of BeginTx has
 	// any value for the XID, even an empty one.
 	allowsLocal bool
+	action      wrap.ActionTx
 	// ddl holds the kinds of DDL that the transaction has sent, by which Config.Strict recognizes a migration.
 	ddl migration.DDL
 	// savepoint is the savepoint's name in a nested transaction, and empty in the outermost transaction.

@@ -32,6 +32,7 @@ const (
 	Refused        Entry = "docs/errors.md#tmerrrefused"
 
 	LocalWrite        Entry = "docs/errors.md#datasourceerrlocalwrite"
+	UnfencedWrite     Entry = "docs/errors.md#datasourceerrunfencedwrite"
 	Unsupported       Entry = "docs/errors.md#datasourceerrunsupported"
 	NoPrimaryKey      Entry = "docs/errors.md#datasourceerrnoprimarykey"
 	PrimaryKeyChanged Entry = "docs/errors.md#datasourceerrprimarykeychanged"

@@ -26,9 +26,10 @@ func GlobalLocks(ctx context.Context) (respect, set bool) {
 }
 
 // Callback returns a context for application code whose local writes strict mode accepts, such as a saga's step or
-// a TCC function. These writes must respect global locks. The mark is needed where the context has no XID.
+// a TCC function. These writes must respect global locks. The mark is needed where the context has no XID. It
+// replaces the mark of WithAction.
 func Callback(ctx context.Context) context.Context {
-	return context.WithValue(ctx, callbackKey{}, true)
+	return context.WithValue(WithoutAction(ctx), callbackKey{}, true)
 }
 
 // IsCallback reports whether ctx was marked by Callback.

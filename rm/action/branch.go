@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -97,7 +98,7 @@ func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
 	}
-	data, err := Encode(env, arg)
+	data, err := encodeChecked(env, arg)
 	if err != nil {
 		return ctx, err
 	}
@@ -122,7 +123,8 @@ func (r *Running) Register(ctx context.Context, c rm.Coordinator, kind protocol.
 		run.Add(func(ctx context.Context) { _ = p.finish(ctx, errRunRolledBack) }) // It fails the scope if it cannot cancel.
 	}
 	inflight.NoteOpaqueBranch(b.XID)
-	return context.WithValue(PhaseOne(p.calls.Bind(ctx), p.branch), phaseOneKey{}, p), nil
+	ctx = sqlctx.WithAction(p.calls.Bind(ctx), &sqlctx.Action{XID: b.XID})
+	return context.WithValue(PhaseOne(ctx, p.branch), phaseOneKey{}, p), nil
 }
 
 // PhaseOne returns the context in which to run phase one of the registered branch b. AT and XA data sources do not
@@ -157,7 +159,7 @@ func (p *phaseOne) shareArgument(ctx context.Context, arg any) error {
 	if err := sharecheck.Check(ctx, p.branch.ID, arg); err != nil {
 		return err
 	}
-	data, err := Encode(p.env, arg)
+	data, err := encodeChecked(p.env, arg)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -20,8 +21,8 @@ import (
 // is declined, and the caller pays in another way.
 //
 // To doom a branch is to store ext.CancelOnly data at the coordinator. A try's own data is replaced. Not every
-// coordinator sends a commit request for a compensable call, so after its failure a second branch of type TCC holds that
-// data. To reprieve a branch is to reverse this.
+// coordinator sends a commit request for a compensable call, so after its failure a second branch of type TCC takes its
+// place. To reprieve a branch is to reverse this.
 //
 // A branch is doomed before its error is returned. A process that crashes cannot do that, but its transaction normally
 // rolls back: either the process was the initiator, or its branch is missing from the receipt. Where no receipt is
@@ -49,6 +50,8 @@ type phaseOne struct {
 	data string
 	// doomedBy is the id of the branch that has the ext.CancelOnly data, or 0.
 	doomedBy int64
+	// refused is ext.CancelOnly.Refused.
+	refused bool
 	// nested lists the actions that this phase one has called.
 	nested []*phaseOne
 }
@@ -103,6 +106,8 @@ func (p *phaseOne) finish(ctx context.Context, err error) error {
 	if p == nil || p.coordinator == nil {
 		return err
 	}
+	refusal := sqlctx.ActionOf(ctx).Refusal()
+	err = cmp.Or(err, refusal) // A phase one that has ignored the refusal lacks its write.
 	if err == nil {
 		err = p.reprieve(ctx)
 	}
@@ -114,10 +119,10 @@ func (p *phaseOne) finish(ctx context.Context, err error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()
-	doomErr := p.doom(ctx)
+	doomErr := p.doom(ctx, refusal != nil)
 	all := p.withNested()
 	for _, nested := range all[1:] {
-		doomErr = cmp.Or(doomErr, nested.doom(ctx))
+		doomErr = cmp.Or(doomErr, nested.doom(ctx, false /* refused */))
 	}
 	if slices.ContainsFunc(all, func(q *phaseOne) bool { return q.calls.HasBranches() }) {
 		doomErr = cmp.Or(doomErr, errCalledBranches)
@@ -146,23 +151,24 @@ func (p *phaseOne) withNested() []*phaseOne {
 	return all
 }
 
-// doom makes a commit cancel the branch.
-func (p *phaseOne) doom(ctx context.Context) (err error) {
+// doom makes a commit cancel the branch. refused is ext.CancelOnly.Refused.
+func (p *phaseOne) doom(ctx context.Context, refused bool) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case p.branch.Type == protocol.TypeTCC && p.doomedBy == 0:
-		p.doomedBy = p.branch.ID
-		return p.store(ctx)
-	case p.branch.Type == protocol.TypeTCC, p.doomedBy != 0 && p.doomedBy != p.branch.ID:
+	stored := p.doomedBy != 0 && p.refused == refused
+	p.refused = refused
+	if p.branch.Type != protocol.TypeTCC && (p.doomedBy == 0 || p.doomedBy == p.branch.ID) {
+		p.doomedBy, err = p.addBranch(ctx, rm.Registration{Type: protocol.TypeTCC, ApplicationData: p.cancelOnly(p.branch.ID)})
+		if err != nil {
+			return err
+		}
+		return p.drop(ctx, p.branch.ID)
+	}
+	if stored {
 		return nil
 	}
-	doomedFromStart := p.doomedBy != 0
-	p.doomedBy, err = p.addBranch(ctx, rm.Registration{Type: protocol.TypeTCC, ApplicationData: p.cancelOnly(p.branch.ID)})
-	if err != nil || !doomedFromStart {
-		return err
-	}
-	return p.report(ctx, p.branch.ID, protocol.BranchRegistered, p.data) // so that a commit compensates only once
+	p.doomedBy = cmp.Or(p.doomedBy, p.branch.ID)
+	return p.store(ctx)
 }
 
 // repeat prepares a doomed branch for another run of phase one. Like a registration, it fails if the transaction has
@@ -185,10 +191,9 @@ func (p *phaseOne) reprieve(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()
 	p.doomedBy = 0
-	if doomedBy == p.branch.ID {
-		err = p.store(ctx)
-	} else { // No coordinator sends a phase-two request to a TCC branch with this status.
-		err = p.report(ctx, doomedBy, protocol.BranchPhaseOneFailed, "")
+	err = p.store(ctx)
+	if err == nil && doomedBy != p.branch.ID {
+		err = p.drop(ctx, doomedBy)
 	}
 	if err != nil {
 		return fmt.Errorf("report its success: %w", err)
@@ -206,13 +211,18 @@ func (p *phaseOne) share(ctx context.Context, data string) error {
 
 // store sends the current application data to the coordinator. The caller holds p.mu.
 func (p *phaseOne) store(ctx context.Context) error {
-	if p.doomedBy == p.branch.ID {
+	switch p.doomedBy {
+	case 0:
+		return p.report(ctx, p.branch.ID, protocol.BranchRegistered, p.data)
+	case p.branch.ID:
 		return p.report(ctx, p.branch.ID, protocol.BranchRegistered, p.cancelOnly(0))
 	}
-	if err := p.report(ctx, p.branch.ID, protocol.BranchRegistered, p.data); err != nil || p.doomedBy == 0 {
-		return err
-	}
 	return p.report(ctx, p.doomedBy, protocol.BranchRegistered, p.cancelOnly(p.branch.ID))
+}
+
+// drop gives a branch the status with which no coordinator sends it a phase-two request.
+func (p *phaseOne) drop(ctx context.Context, id int64) error {
+	return p.report(ctx, id, protocol.BranchPhaseOneFailed, "")
 }
 
 // report sets the status and the data of the action's branch, or of the branch that dooms it.
@@ -228,7 +238,7 @@ func (p *phaseOne) report(ctx context.Context, id int64, status protocol.BranchS
 
 // cancelOnly returns the data of a doomed branch. call is ext.CancelOnly.Call.
 func (p *phaseOne) cancelOnly(call int64) string {
-	return ext.CancelOnly{Call: call, Data: p.data}.String()
+	return ext.CancelOnly{Call: call, Refused: p.refused, Data: p.data}.String()
 }
 
 // failuresPerGeneration bounds the memory of a failureList.
@@ -256,7 +266,7 @@ func (l *failureList) take(next *phaseOne, arg any) *phaseOne {
 	defer l.mu.Unlock()
 	list := l.byXID.Get(next.branch.XID)
 	for i, p := range list {
-		if data, err := Encode(p.env, arg); err == nil && data == p.branch.ApplicationData && p.scope == next.scope {
+		if data, err := encodeChecked(p.env, arg); err == nil && data == p.branch.ApplicationData && p.scope == next.scope {
 			l.byXID.PutBounded(p.branch.XID, slices.Delete(list, i, i+1), failuresPerGeneration)
 			return p
 		}

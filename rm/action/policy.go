@@ -50,7 +50,7 @@ func (p Policy) Validate() error {
 // Obey handles a phase-two request for branch b. It decodes the branch's argument and calls fn under policy p. A
 // decoding error is retryable, because the next version of the program may be able to read the data.
 func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Context, T) error) error {
-	cancelOnly, _ := ext.ParseCancelOnly(b.ApplicationData)
+	cancelOnly, tryFailed := ext.ParseCancelOnly(b.ApplicationData)
 	b.ApplicationData = cancelOnly.Data
 	c, err := Parse(b.ApplicationData)
 	if err != nil {
@@ -67,6 +67,7 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	// fn runs outside of the global transaction, but on its behalf, so that the
 	// transaction's own row locks do not block it.
 	ctx = WithBranch(xid.Settling(ctx, b.XID), b)
+	ctx = checkPhaseTwoWrites(ctx, b, cancelOnly, tryFailed)
 	return p.retry(ctx, started, func(ctx context.Context) error { return fn(ctx, arg) })
 }
 

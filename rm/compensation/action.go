@@ -140,23 +140,20 @@ func (r *resource[T, R]) BranchType() protocol.BranchType { return protocol.Type
 
 // Commit compensates a failed call. A successful call is already final, and normally gets no commit request.
 func (r *resource[T, R]) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	call, failed := action.CancelOnly(b)
-	if !failed {
+	if _, failed := action.CancelOnly(b); !failed {
 		return protocol.BranchPhaseTwoCommitted, nil
 	}
-	err := r.compensate(ctx, call)
+	err := r.compensate(ctx, b)
 	return action.CommitStatus(err), err
 }
 
 func (r *resource[T, R]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	if call, _ := action.CancelOnly(b); call.ID != b.ID { // The call's own branch gets a rollback request too.
-		return protocol.BranchPhaseTwoRollbacked, nil
-	}
 	err := r.compensate(ctx, b)
 	return action.RollbackStatus(err), err
 }
 
 func (r *resource[T, R]) compensate(ctx context.Context, b rm.Branch) error {
+	b, _ = action.CancelOnly(b)
 	r.running.End(b) // cancels the context of the branch's Call, if that is still running
 	return action.Obey(ctx, r.action.policy(), b, r.action.Compensate)
 }

@@ -10,5 +10,5 @@
 //
 // The compensation may be called more than once. It may also be called for a call that never ran, or is still running.
 // For calls on a SQL database, GuardCall of package rm/tcc/fence handles these cases. Other calls must handle them
-// themselves.
+// themselves, and Qiao's data sources refuse their writes.
 package compensation

@@ -33,8 +33,8 @@ type Action[T any] struct {
 	// other's tries.
 	Name string
 	// Try makes the reservation. Its context carries the branch (see BranchFrom) and the global transaction, so that
-	// calls to other services join the transaction. AT does not protect the writes that Try makes, either here or in
-	// those services: Cancel must undo them.
+	// calls to other services join the transaction. AT does not protect the writes of those services: Cancel must
+	// undo them. To write SQL in the action itself, use package fence.
 	//
 	// The context is canceled when Try fails. After a successful Try, it stays open until phase two begins or the
 	// caller's context ends.

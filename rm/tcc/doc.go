@@ -16,5 +16,7 @@
 //
 // Confirm and cancel may be called more than once. Cancel may also be called for a try that never ran, or is still
 // running. Package rm/tcc/fence handles these cases for actions on a SQL database, and rm/tcc/fence/redis for actions
-// on Redis. Other actions must handle them themselves.
+// on Redis. Other actions must handle them themselves, and Qiao's data sources refuse their writes.
+//
+// A try that has failed is cancelled, even if the transaction commits.
 package tcc

@@ -235,7 +235,7 @@ func TestAFailedTryWithABranchInAnotherServiceRollsBack(t *testing.T) {
 			return nil
 		})
 		require.ErrorIs(s, err, tm.ErrRollbackOnly)
-		s.expect("cancel seat", "cancel trip")
+		assert.ElementsMatch(s, []string{"cancel seat", "cancel trip"}, s.events)
 	})
 }
 

@@ -78,9 +78,9 @@ func (s *goService) open(ctx context.Context) (err error) {
 	}
 	s.action, err = tcc.Register(ctx, s.app.Client().RM(), tcc.Action[tccHandlers]{
 		Name:    s.config.Name + "-action",
-		Try:     func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Try) },
-		Confirm: func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Confirm) },
-		Cancel:  func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Cancel) },
+		Try:     func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Try) },
+		Confirm: func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Confirm) },
+		Cancel:  func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Cancel) },
 	})
 	if err != nil {
 		return err

@@ -274,7 +274,7 @@ func TestTheFallbackAcceptsASaveAfterItsOwnTCCAction(t *testing.T) {
 		reserve, err := tcc.Register(t.Context(), newRM(t, b.nodes[0]), tcc.Action[int]{
 			Name: "reserve", Confirm: nothing, Cancel: nothing,
 			Try: func(ctx context.Context, _ int) error {
-				return inAutocommit("UPDATE wallet SET n = 1 WHERE id = 101")(ctx, b.usual)
+				return inAutocommit("UPDATE wallet SET n = 1 WHERE id = 101")(datasource.AllowLocal(ctx), b.usual)
 			},
 		})
 		require.NoError(t, err)

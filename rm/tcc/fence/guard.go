@@ -117,8 +117,23 @@ func guard[T any](
 	}
 	return func(ctx context.Context, arg T) error {
 		branch, _ := action.BranchFrom(ctx)
-		return phase(fenceOf(arg), ctx, branch, func(tx *sql.Tx) error { return fn(withoutGlobalTx(ctx), tx, arg) })
+		f := fenceOf(arg)
+		if action.TriedWithoutFence(ctx) {
+			if err := f.adopt(ctx, branch); err != nil {
+				return err
+			}
+		}
+		return phase(f, ctx, branch, func(tx *sql.Tx) error { return fn(withoutGlobalTx(ctx), tx, arg) })
 	}
+}
+
+// adopt records the try of a branch that ran before its action had a fence, unless the branch has a record.
+func (f *Fence) adopt(ctx context.Context, b rm.Branch) error {
+	existing, err := f.try(ctx, b, func(*sql.Tx) error { return nil })
+	if err != nil && existing == absent {
+		return fmt.Errorf("record the try of branch %d of %s, which ran without the fence: %w", b.ID, b.XID, err)
+	}
+	return nil
 }
 
 // guardTry wraps the phase-one function of an action, as guard does. On a sharded fence it also checks that phase two
