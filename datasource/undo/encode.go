@@ -84,6 +84,9 @@ func (w *writer) entry(e Entry) {
 	if len(e.Settings) > 0 {
 		w.raw(`,"settings":`).value(e.Settings)
 	}
+	if len(e.Added) > 0 {
+		w.raw(`,"added":`).value(e.Added)
+	}
 	if len(e.Session) > 0 {
 		w.raw(`,"session":`).value(e.Session)
 	}

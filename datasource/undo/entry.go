@@ -28,6 +28,10 @@ type Entry struct {
 	// different values. They are separate from Settings, because older readers would leave them in effect for the
 	// following entries.
 	Session map[string]string
+	// Added is set once a TCC action of the same transaction has changed values that the statement had changed. Its key is
+	// a row's position in Before and a column, such as "0 version". Its value is the total that actions have added, which
+	// both images include, or Assigned. A rollback does not need it.
+	Added map[string]string
 	// Shape describes the table's definition at the time of the statement.
 	Shape Shape
 	// Extension is set if the entry must be undone in a special way. It is empty for an entry that every reader can
@@ -36,6 +40,9 @@ type Entry struct {
 	// GoOnly is set if Java might not restore the rows exactly. It is stored in the record's Context, not in the entry.
 	GoOnly bool
 }
+
+// Assigned is the value in Entry.Added for a column to which an action has assigned a value.
+const Assigned = "assigned"
 
 // NewEntry builds an entry from the complete rows before and after a statement. It keeps only the columns that a
 // rollback needs.

@@ -81,6 +81,8 @@ func (r reader) entry(e *Entry) error {
 			return r.decodeInto(&e.Set)
 		case "settings":
 			return r.decodeInto(&e.Settings)
+		case "added":
+			return r.decodeInto(&e.Added)
 		case "session":
 			return r.decodeInto(&e.Session)
 		case "beforeImage":

@@ -127,6 +127,10 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 	return e, nil
 }
 
+// Shift returns value + (to - from), as the same kind of number as value. It returns nil if an operand is not exact, or the
+// result does not fit.
+func Shift(value, from, to any) any { return addDebitBack(value, to, from) }
+
 // addDebitBack returns now + (before - after), as the same kind of number as now. It returns nil if an operand is not
 // exact, or the result does not fit.
 func addDebitBack(now, before, after any) any {

@@ -55,8 +55,8 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		return t.conn.markDeadlock(t.commitBranch(ctx))
 	case changed, len(t.journal.Unimaged) > 0:
 		// Outside of a global transaction no branch is registered, but the changed rows must be free of global locks.
-		if err := t.locks.AwaitChangedFree(ctx); err != nil {
-			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
+		if err := t.checkLocalChanges(ctx); err != nil {
+			return t.abort(err)
 		}
 		if err := t.conn.session.DetectAbort(ctx, "COMMIT"); err != nil {
 			return t.conn.markDeadlock(t.abort(wrap.NotRepeatable(err)))

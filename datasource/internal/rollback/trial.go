@@ -20,6 +20,8 @@ import (
 type Change struct {
 	undo.Entry
 	Table *schema.Table
+	// Deltas lists the assignments with which the statement adds to a column.
+	Deltas []sqlparse.Delta
 }
 
 // Try tests during phase one whether changes can be undone, which triggers or row-level security might prevent. It

@@ -29,16 +29,9 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 		return last, err
 	}
 	key := Key{XID: record.XID, BranchID: record.BranchID}
-	format := record.Context()
-	if l.compressor != compress.None && len(content) > l.options.Threshold {
-		compressed, err := l.compressors.Append(nil, l.compressor, content)
-		if err != nil {
-			return last, fmt.Errorf("compress the undo record: %w", err)
-		}
-		if len(compressed) < len(content) {
-			content = compressed
-			format.Compressor = strings.ToUpper(l.options.Compressor)
-		}
+	format, content, err := l.compress(record.Context(), content)
+	if err != nil {
+		return last, err
 	}
 	if limit := l.table.MaxContent(); limit > 0 && len(content) > limit {
 		parts := slices.Collect(slices.Chunk(content, limit))
@@ -49,6 +42,22 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 		content = parts[0]
 	}
 	return l.table.Insert(ctx, s, []any{key.BranchID, key.XID, format.String(), content, statusNormal})
+}
+
+// compress compresses the content of a long record, and notes that in its format.
+func (l *Log) compress(format undo.Context, content []byte) (undo.Context, []byte, error) {
+	if l.compressor == compress.None || len(content) <= l.options.Threshold {
+		return format, content, nil
+	}
+	compressed, err := l.compressors.Append(nil, l.compressor, content)
+	if err != nil {
+		return format, nil, fmt.Errorf("compress the undo record: %w", err)
+	}
+	if len(compressed) >= len(content) {
+		return format, content, nil
+	}
+	format.Compressor = strings.ToUpper(l.options.Compressor)
+	return format, compressed, nil
 }
 
 // insertParts writes the remaining parts of a split record into separate rows, and

@@ -103,7 +103,11 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 	}
 	// GoOnly marks an entry that Seata's Java client could not undo.
 	entry.GoOnly = source.UndoLog.Codec().GoOnly(source.ResourceID, table, entry)
-	r.add(rollback.Change{Entry: entry, Table: table})
+	change := rollback.Change{Entry: entry, Table: table}
+	if r.Callback {
+		change.Deltas = r.Statement.Deltas
+	}
+	r.add(change)
 	if source.CommittedReads {
 		r.logWrite(table, before, after)
 	}

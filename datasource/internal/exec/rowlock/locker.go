@@ -104,6 +104,9 @@ func (l *Locker) Owner(ctx context.Context) string {
 	return cmp.Or(l.xid(), xid.Owner(ctx), l.owner, l.localXID)
 }
 
+// ActsFor returns the global transaction on whose behalf a local transaction works, as for a TCC action, or "".
+func (l *Locker) ActsFor(ctx context.Context) string { return cmp.Or(xid.Owner(ctx), l.owner) }
+
 func (l *Locker) xid() string { return l.tx.Scope().XID }
 
 // limitWait shortens a wait so that it ends before the service that called this handler times out.

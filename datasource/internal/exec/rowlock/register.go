@@ -122,6 +122,19 @@ func (l *Locker) AwaitChangedFree(ctx context.Context) error {
 	return err
 }
 
+// NobodyHoldsChanged reports whether the rows in the journal are known to be free, even of the owner's locks. It does not
+// wait. AwaitChangedFree is then unnecessary.
+func (l *Locker) NobodyHoldsChanged(ctx context.Context) bool {
+	keys := l.journal.Keys().String()
+	if l.Offline() || l.journal.HasSharedLocks() || len(keys) > queryBytes {
+		return false
+	}
+	return l.source.Coordinator.CheckLocks(ctx, "", protocol.TypeAT, l.source.ResourceID, keys) == nil
+}
+
+// queryBytes limits the keys of one lock query to half of the largest request.
+const queryBytes = 4 << 20
+
 func (l *Locker) askAboutChanged(ctx context.Context) error {
 	keys := l.journal.Keys()
 	// A lock query has no shared mode, but a reservation does.
@@ -129,7 +142,6 @@ func (l *Locker) askAboutChanged(ctx context.Context) error {
 	if canReserve && l.journal.HasSharedLocks() && l.sendReservation(ctx, keys, l.newReservation(keys, 0)) == nil {
 		return nil
 	}
-	const queryBytes = 4 << 20 // half of the largest request
 	for _, chunk := range keys.Chunks(queryBytes) {
 		if err := l.AwaitFree(ctx, chunk); err != nil {
 			return err
