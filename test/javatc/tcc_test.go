@@ -100,6 +100,11 @@ var tccScenarios = []scenario{
 		want: outcome{errors: "errStop", rows: untouched, calls: "try a", status: protocol.StatusRollbacked},
 	},
 	{
+		// Another replica gets the commit, so only the coordinator's store can tell it of the failure.
+		name: "a failed try is cancelled at the commit", play: testFailedTry,
+		want: outcome{rows: untouched, calls: "cancel", status: protocol.StatusCommitted},
+	},
+	{
 		name: "the process of the action is away", play: testAway,
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
@@ -107,6 +112,25 @@ var tccScenarios = []scenario{
 		name: "suspension", play: testSuspension,
 		want: outcome{errors: "fence.ErrSuspended tm.ErrTimedOut", rows: untouched, status: protocol.StatusTimeoutRollbacked},
 	},
+}
+
+// testFailedTry commits after a try has failed in a process that has since ended.
+func testFailedTry(e *env) error {
+	note := func(call string) func(context.Context, int) error {
+		return func(context.Context, int) error { e.called("%s", call); return nil }
+	}
+	action := tcc.Action[int]{
+		Name: "pay-" + e.participantID, Try: func(context.Context, int) error { return errStop }, Confirm: note("confirm"), Cancel: note("cancel"),
+	}
+	handle, err := tcc.Register(e.t.Context(), e.participant.RM(), action)
+	require.NoError(e.t, err)
+	tx := e.begin(ampleTimeout)
+	require.ErrorIs(e.t, handle.Try(xid.NewContext(e.t.Context(), tx.XID()), 1), errStop)
+	require.NoError(e.t, e.participant.Close(e.t.Context()))
+	e.participant = e.tc.openClient(e.t, client.Config{ApplicationID: e.participantID})
+	_, err = tcc.Register(e.t.Context(), e.participant.RM(), action)
+	require.NoError(e.t, err)
+	return tx.Commit(e.t.Context())
 }
 
 // testAway commits while the participant is disconnected. The decision must stand, and the participant must receive it
