@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -286,6 +287,45 @@ func TestUnderXAAFunctionSeesItsOwnWrites(t *testing.T) {
 				require.NoError(b, err)
 			})
 		},
+		"one session serves successive functions": func(b *orderBook) {
+			sessions := map[string]bool{}
+			for range 6 {
+				b.commits("old", func(ctx context.Context) {
+					b.exec(ctx, "UPDATE orders SET n = n + 1 WHERE id = 1")
+					sessions[b.sessionOf(ctx)] = true
+				})
+			}
+			assert.Len(b, sessions, 1)
+		},
+		"a deadlock in the database": func(b *orderBook) {
+			b.db.SetMaxOpenConns(2)
+			b.insert(datasource.AllowLocal(b.Context()), 2)
+			var running, locked sync.WaitGroup
+			var committed atomic.Int32
+			locked.Add(2)
+			for id := range 2 {
+				running.Go(func() {
+					err := b.run(func(ctx context.Context) error {
+						b.exec(ctx, "UPDATE orders SET n = n + 1 WHERE id = ?", 1+id)
+						locked.Done()
+						locked.Wait()
+						_, err := b.db.ExecContext(ctx, b.sql("UPDATE orders SET n = n + 1 WHERE id = ?"), 2-id)
+						if b.isPostgreSQL() {
+							return err
+						}
+						return nil // MySQL has rolled back the first statement too, so the function must fail anyway.
+					})
+					if err == nil {
+						committed.Add(1)
+					}
+				})
+			}
+			running.Wait()
+			assert.EqualValues(b, 1, committed.Load())
+			var sum int
+			require.NoError(b, b.db.QueryRow("SELECT SUM(n) FROM orders").Scan(&sum))
+			assert.Equal(b, 2, sum)
+		},
 		"a lost session": func(b *orderBook) {
 			require.Error(b, b.run(func(ctx context.Context) error {
 				b.insert(ctx, 7)
@@ -342,15 +382,23 @@ func TestUnderXAAFunctionSeesItsOwnWrites(t *testing.T) {
 	})
 }
 
+// sessionOf returns the number of the session on which a query with ctx runs.
+func (b *orderBook) sessionOf(ctx context.Context) (id string) {
+	query := "SELECT CONNECTION_ID()"
+	if b.isPostgreSQL() {
+		query = "SELECT pg_backend_pid()"
+	}
+	assert.NoError(b, b.db.QueryRowContext(ctx, query).Scan(&id))
+	return id
+}
+
 // killSession ends the session of the branch of ctx from another connection.
 func (b *orderBook) killSession(ctx context.Context) {
-	identify, kill := "SELECT CONNECTION_ID()", "KILL ID"
+	kill := "KILL " + b.sessionOf(ctx)
 	if b.isPostgreSQL() {
-		identify, kill = "SELECT pg_backend_pid()", "SELECT pg_terminate_backend(ID, 60000)"
+		kill = "SELECT pg_terminate_backend(" + b.sessionOf(ctx) + ", 60000)"
 	}
-	var id string
-	assert.NoError(b, b.db.QueryRowContext(ctx, identify).Scan(&id))
-	b.exec(datasource.AllowLocal(b.Context()), strings.Replace(kill, "ID", id, 1))
+	b.exec(datasource.AllowLocal(b.Context()), kill)
 }
 
 func TestBranchTimeoutDoesNotLimitAFunction(t *testing.T) {
@@ -399,6 +447,10 @@ func TestUnderXAACallDoesNotMissEarlierWrites(t *testing.T) {
 			})(ctx)
 			return err
 		}
+		upsert := "INSERT INTO orders (id, state) VALUES (7, 'new') ON DUPLICATE KEY UPDATE n = n + 1"
+		if b.isPostgreSQL() {
+			upsert = "INSERT INTO orders (id, state) VALUES (7, 'new') ON CONFLICT (id) DO UPDATE SET n = orders.n + 1"
+		}
 		for i, c := range []struct {
 			first, second string
 			args          []any
@@ -410,6 +462,13 @@ func TestUnderXAACallDoesNotMissEarlierWrites(t *testing.T) {
 			{insertSeven, "SELECT id FROM orders WHERE id < ?", []any{5}, false},
 			{insertSeven, "SELECT * FROM orders WHERE id = ?", []any{8}, false},
 			{insertSeven, "INSERT INTO orders (id, state) VALUES (?, 'new')", []any{8}, false},
+			{upsert, "SELECT * FROM orders WHERE id = ?", []any{7}, true},
+			{upsert, "SELECT * FROM orders WHERE id = ? ORDER BY orders.id LIMIT 1", []any{2}, false},
+			{upsert, strings.Replace(upsert, "7", "?", 1), []any{8}, false},
+			{"INSERT INTO orders (id, state) VALUES (7, 'a'), (8, 'b')", "SELECT n FROM orders WHERE state = ? AND n IS NULL", []any{"c"}, false},
+			{payOne, "SELECT n FROM orders WHERE id = ? FOR UPDATE", []any{2}, false},
+			{payOne, "INSERT INTO items (order_id) SELECT id FROM orders WHERE id = ?", []any{2}, false},
+			{payOne, "UPDATE orders SET n = ? WHERE id BETWEEN ? AND ?", []any{5, 2, 2}, false},
 			{payOne, "SELECT * FROM orders WHERE id = 1", nil, true},
 			{payOne, "SELECT id FROM orders WHERE state = ?", []any{"paid"}, true},
 			{payOne, "SELECT id FROM orders WHERE id = 1", nil, false},
@@ -436,6 +495,21 @@ func TestUnderXAACallDoesNotMissEarlierWrites(t *testing.T) {
 				return assert.AnError
 			}), assert.AnError)
 		}
+		require.ErrorIs(b, b.run(func(ctx context.Context) error {
+			const insert = "INSERT INTO items (order_id) VALUES (?)"
+			var id int64
+			if b.isPostgreSQL() {
+				require.NoError(b, b.db.QueryRowContext(ctx, b.sql(insert)+" RETURNING id", new(1)).Scan(&id))
+			} else {
+				result, err := b.db.ExecContext(ctx, insert, 1)
+				require.NoError(b, err)
+				id, _ = result.LastInsertId()
+			}
+			b.exec(ctx, "UPDATE orders SET state = ? WHERE id = ?", "paid", 1)
+			assert.NoError(b, callWith(ctx, "SELECT * FROM orders WHERE state = ? AND id > ?", []any{"new", 0}))
+			assert.NoError(b, callWith(ctx, "SELECT * FROM items WHERE id = ?", []any{id + 1}))
+			return callWith(ctx, "SELECT * FROM items WHERE id = ?", []any{id})
+		}), xa.ErrSelfDeadlock, "a generated key")
 	}})
 }
 
