@@ -57,7 +57,7 @@ func (a *PointsLedgerActions) Reserve(ctx context.Context, customer string, poin
 
 // SetupPointsLedger registers the actions of s with q. Call it once, when the process
 // starts, even if the process never calls them.
-// The actions work in db, which must come from q.OpenDB.
+// The actions work in db, which must be a database of q.
 func SetupPointsLedger(ctx context.Context, q *qiao.App, db *sql.DB, s PointsLedger) (*PointsLedgerActions, error) {
 	f, err := fence.Open(ctx, q, db)
 	if err != nil {

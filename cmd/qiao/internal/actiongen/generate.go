@@ -147,7 +147,7 @@ func (w *writer) writeSetup(i *annotatedInterface) {
 		w.printf("\treturn Register%s(ctx, q.Client().RM(), s)\n}\n", name)
 		return
 	}
-	w.printf("// The actions work in db, which must come from q.OpenDB.\n")
+	w.printf("// The actions work in db, which must be a database of q.\n")
 	w.printf("func Setup%s(ctx context.Context, q *qiao.App, db *sql.DB, s %s) (*%sActions, error) {\n", name, i.name, i.name)
 	w.printf("\tf, err := fence.Open(ctx, q, db)\n\tif err != nil {\n\t\treturn nil, err\n\t}\n")
 	w.printf("\treturn Register%s(ctx, q.Client().RM(), f, s)\n}\n", name)

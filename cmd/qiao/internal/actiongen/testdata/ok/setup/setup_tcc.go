@@ -50,7 +50,7 @@ func (a *AccountActions) Freeze(ctx context.Context, amount int64) error {
 
 // SetupAccount registers the actions of s with q. Call it once, when the process
 // starts, even if the process never calls them.
-// The actions work in db, which must come from q.OpenDB.
+// The actions work in db, which must be a database of q.
 func SetupAccount(ctx context.Context, q *qiao.App, db *sql.DB, s Account) (*AccountActions, error) {
 	f, err := fence.Open(ctx, q, db)
 	if err != nil {
