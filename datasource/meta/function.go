@@ -36,6 +36,8 @@ type Function struct {
 	indirect []sqlparse.Call
 	// hidden is set if the user may not read the definition, and no declaration says that it is harmless.
 	hidden bool
+	// notifies is set by follow if it has reached pg_notify.
+	notifies bool
 }
 
 // HiddenTest reports whether a function or view may change rows, although the user may not read its definition.
@@ -54,6 +56,13 @@ func (c *Cache) Inspect(ctx context.Context, conn Queryer, call sqlparse.Call, t
 	return f, nil
 }
 
+// Notifies reports whether a call on PostgreSQL may send a notification, directly or through further calls.
+func (c *Cache) Notifies(ctx context.Context, conn Queryer, call sqlparse.Call) (bool, error) {
+	var f Function
+	err := c.follow(ctx, conn, &f, []sqlparse.Call{call}, nil)
+	return f.notifies, err
+}
+
 // follow adds to f what the calls may do, directly or through further calls.
 func (c *Cache) follow(ctx context.Context, conn Queryer, f *Function, calls []sqlparse.Call, test HiddenTest) error {
 	for i := 0; i < len(calls); i++ { // calls grows as the loop finds further calls
@@ -68,6 +77,7 @@ func (c *Cache) follow(ctx context.Context, conn Queryer, f *Function, calls []s
 		f.Dynamic = cmp.Or(f.Dynamic, inner.Dynamic)
 		f.External = cmp.Or(f.External, inner.External)
 		f.Catches = f.Catches || inner.Catches
+		f.notifies = f.notifies || inner.External == "pg_notify"
 		calls = slices.Concat(calls, inner.Calls, inner.indirect)
 	}
 	return nil

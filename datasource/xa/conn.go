@@ -247,6 +247,11 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 	var isRead bool
 	err = c.callDriver(ctx, func() (err error) {
 		isRead, err = c.res.db.isPlainRead(ctx, c.session, st.query)
+		if !isRead || err != nil {
+			return err
+		}
+		notifies, err := c.res.mayNotify(ctx, c.session, st.query)
+		isRead = !notifies
 		return err
 	})
 	if err != nil {

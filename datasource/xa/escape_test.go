@@ -27,7 +27,13 @@ func TestNotifications(t *testing.T) {
 	defer listener.Close(context.Background())
 	_, err = listener.Exec(t.Context(), "LISTEN orders")
 	require.NoError(t, err)
-	for _, statement := range []string{"NOTIFY orders", "LISTEN orders", "UNLISTEN *", "SELECT pg_notify('orders', '')", "/* x */ select pg_catalog.PG_NOTIFY('orders', '')"} {
+	e.exec(t.Context(), "CREATE FUNCTION ship(due BOOL) RETURNS void LANGUAGE plpgsql AS 'BEGIN IF due THEN NOTIFY orders; END IF; END'")
+	quiet, x := e.beginGlobal()
+	e.exec(quiet, "SELECT ship(false)")
+	e.commit(x)
+	for _, statement := range []string{
+		"NOTIFY orders", "LISTEN orders", "UNLISTEN *", "SELECT pg_notify('orders', '')", "/* x */ select pg_catalog.PG_NOTIFY('orders', '')", "SELECT ship(true)",
+	} {
 		for _, query := range []bool{false, true} {
 			ctx, x := e.beginGlobal()
 			if query {

@@ -58,8 +58,9 @@ type Resource struct {
 	// probeSemaphore is a semaphore that allows one self-deadlock probe at a time, so that probes do not use up the
 	// connections of phase two.
 	probeSemaphore chan struct{}
-	// tables caches table schemas. It is used only for branches that seem to have changed nothing.
-	tables *meta.Cache
+	// tables caches table schemas. It is used only for branches that seem to have changed nothing, and to inspect functions.
+	tables    *meta.Cache
+	notifying notifyingFunctions
 	// switchesDatabases is set once any session has run USE. A table name may then refer to different tables in
 	// different sessions.
 	switchesDatabases atomic.Bool

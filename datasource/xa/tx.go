@@ -287,6 +287,9 @@ func (t *localTx) run(ctx context.Context, st *statement, call driverCall) (err 
 		if err := r.db.checkReadOnly(ctx, s, st.query); err != nil {
 			return err
 		}
+		if err := t.holdNotifications(ctx, st); err != nil {
+			return err
+		}
 		return work()
 	}
 
@@ -314,6 +317,9 @@ func (t *localTx) run(ctx context.Context, st *statement, call driverCall) (err 
 		return ctx.Err() // only this statement fails; the branch stays usable
 	default:
 		if err := t.start(ctx); err != nil {
+			return err
+		}
+		if err := t.holdNotifications(ctx, st); err != nil {
 			return err
 		}
 	}
