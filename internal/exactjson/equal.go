@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
+	"sync"
+	"time"
 	"unicode/utf8"
 )
 
 // comparer compares a value with the result of encoding and decoding it. It is like reflect.DeepEqual, except that:
-//   - a nil slice or map equals an empty one;
-//   - a type that encodes and decodes itself, such as time.Time or a decimal, is compared by its JSON;
+//   - a nil slice or map equals an empty one, and the zero time has no zone;
+//   - a type that encodes and decodes itself, such as time.Time or a decimal, is also equal if its JSON is;
 //   - fields that are not data are ignored (see dataFields).
 //
 // Its errors name the field, and never show a value, which may be confidential.
@@ -39,10 +41,12 @@ func (c comparer) compare(want, got reflect.Value) error {
 			return changedUnless(c.exporting)
 		}
 		return c.compare(want.Elem(), got.Elem())
-	case encodesItself(want) && c.exporting:
+	case !encodesItself(want):
+	case c.exporting:
 		return nil
-	case encodesItself(want) && implementsAny(t, unmarshaler, textUnmarshaler):
-		return changedUnless(sameJSON(want, got))
+	case traitsOf(t).decodes:
+		// The JSON of a set has a random order, and omitempty and omitzero drop values whose JSON differs.
+		return changedUnless(sameJSON(want, got) || isEmpty(want) && isEmpty(got) || reflect.DeepEqual(want.Interface(), got.Interface()))
 	}
 
 	switch want.Kind() {
@@ -90,8 +94,16 @@ func isNull(v reflect.Value) bool {
 	return k == reflect.Invalid || (k == reflect.Pointer || k == reflect.Slice || k == reflect.Map) && v.IsNil()
 }
 
+// isEmpty reports whether v is a slice or map without elements, or the zero time in any zone.
+func isEmpty(v reflect.Value) bool {
+	if t, ok := reflect.TypeAssert[time.Time](v); ok {
+		return t.IsZero()
+	}
+	return (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
+}
+
 func (c comparer) compareFields(want, got reflect.Value) error {
-	for _, f := range dataFields(want.Type()) {
+	for _, f := range traitsOf(want.Type()).fields {
 		wantField, gotField := want.FieldByIndex(f.Index), got.FieldByIndex(f.Index)
 		if !isHidden(f) {
 			if err := c.compare(wantField, gotField); err != nil {
@@ -154,14 +166,14 @@ func keyText(key reflect.Value) string {
 // encodesItself reports whether a method of v's type encodes all of v. That is not so for a struct that has only inherited
 // the method, as struct{time.Time; Amount int} does.
 func encodesItself(v reflect.Value) bool {
-	if !v.CanInterface() || !implementsAny(v.Type(), marshaler, textMarshaler) {
+	if !v.CanInterface() || !traitsOf(v.Type()).encodes {
 		return false
 	}
 	if v.Kind() != reflect.Struct || v.NumField() == 1 {
 		return true
 	}
 	for f, field := range v.Fields() {
-		if f.Anonymous && field.CanInterface() && implementsAny(f.Type, marshaler, textMarshaler) && sameJSON(v, field) {
+		if f.Anonymous && field.CanInterface() && traitsOf(f.Type).encodes && sameJSON(v, field) {
 			return false
 		}
 	}
@@ -184,6 +196,29 @@ func addressable(v reflect.Value) reflect.Value {
 	clone := reflect.New(v.Type()).Elem()
 	clone.Set(v)
 	return clone
+}
+
+// traits holds the facts about a type that are too slow to derive for each value.
+type traits struct {
+	// encodes and decodes are true if the type, or a pointer to it, has such a method for JSON or text.
+	encodes, decodes bool
+	// fields is the result of dataFields for a struct.
+	fields []reflect.StructField
+}
+
+// knownTraits maps a reflect.Type to its *traits.
+var knownTraits sync.Map
+
+func traitsOf(t reflect.Type) *traits {
+	if known, ok := knownTraits.Load(t); ok {
+		return known.(*traits)
+	}
+	found := &traits{encodes: implementsAny(t, marshaler, textMarshaler), decodes: implementsAny(t, unmarshaler, textUnmarshaler)}
+	if t.Kind() == reflect.Struct {
+		found.fields = dataFields(t)
+	}
+	knownTraits.Store(t, found)
+	return found
 }
 
 // dataFields returns the fields of struct t, without those that are tagged json:"-", are empty or padding, are locks, or

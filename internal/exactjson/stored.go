@@ -3,6 +3,7 @@ package exactjson
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"reflect"
 	"slices"
 )
@@ -89,7 +90,7 @@ func CheckType(t reflect.Type) error {
 }
 
 func checkType(t reflect.Type, seen map[reflect.Type]bool) error {
-	if seen[t] || hasCustomJSON(t) {
+	if seen[t] || hasCustomJSON(t) || t == reflect.TypeFor[url.Userinfo]() { // Few URLs have one, and Encode refuses those.
 		return nil
 	}
 	seen[t] = true

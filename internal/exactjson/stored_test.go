@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/big"
 	"net/netip"
+	"net/url"
 	"reflect"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -46,6 +49,21 @@ func (p priced) MarshalJSON() ([]byte, error) {
 type password string
 
 func (password) MarshalJSON() ([]byte, error) { return []byte(`"***"`), nil }
+
+// labels is a set whose JSON lists the members in a random order.
+type labels map[int]bool
+
+func (l labels) MarshalJSON() ([]byte, error) { return json.Marshal(slices.Collect(maps.Keys(l))) }
+
+func (l *labels) UnmarshalJSON(data []byte) error {
+	var members []int
+	err := json.Unmarshal(data, &members)
+	*l = labels{}
+	for _, m := range members {
+		(*l)[m] = true
+	}
+	return err
+}
 
 // comeBack checks that the value and its type are accepted, and returns the decoded value.
 func comeBack[T any](t *testing.T, v T) (back T) {
@@ -106,6 +124,26 @@ func TestOrdinaryValuesComeBack(t *testing.T) {
 	require.NoError(t, err)
 	assert.True(t, proto.Equal(stamp, comeBack(t, stamp)))
 	assert.True(t, proto.Equal(object, comeBack(t, object)))
+}
+
+func TestEqualValuesMayHaveDifferentJSON(t *testing.T) {
+	set := labels{}
+	for n := range 100 {
+		set[n] = true
+	}
+	comesBackEqual(t, set)
+
+	type omitted struct {
+		Raw  json.RawMessage `json:",omitempty"`
+		Paid time.Time       `json:",omitzero"`
+	}
+	// Database drivers return times in the local zone, even the zero time.
+	assert.Zero(t, comeBack(t, omitted{Raw: json.RawMessage{}, Paid: time.Time{}.In(time.FixedZone("east", 3600))}))
+}
+
+func TestOnlyTheCredentialsOfAURLAreRefused(t *testing.T) {
+	comesBackEqual(t, &url.URL{Scheme: "https", Host: "shop.example", Path: "/receipts/7"})
+	assert.ErrorContains(t, refusal(url.URL{User: url.User("ann")}), "the field User.username")
 }
 
 func refusal[T any](v T) error {
