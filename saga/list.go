@@ -8,9 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// List returns an iterator over the sagas of the engine's tenant that match f. It needs no coordinator. The sagas come
-// in descending order of ID, so the newest is first. With a coordinator, an ID starts with the coordinator's address,
-// so the order is newest first within each address.
+// List returns an iterator over the sagas of the engine's tenant that match f. It needs no coordinator. The newest
+// saga comes first.
 //
 //	for s, err := range engine.List(ctx, saga.Filter{State: sagalog.StateUndoFailed}) {
 //		if err != nil {

@@ -30,8 +30,8 @@ import (
 // Lister is a Store that can list its sagas. Its methods Write and Signals also accept the id of a [Mailbox] in place
 // of an instance id.
 type Lister interface {
-	// List yields the sagas that match a filter, in descending order of their ids, so the newest saga comes first. It
-	// reads the sagas in pages, so stopping early is cheap. An error ends the sequence.
+	// List yields the sagas that match a filter, the newest first, and then in descending order of their ids. It
+	// loads the sagas in pages, so stopping early is cheap. An error ends the sequence.
 	List(ctx context.Context, f Filter) iter.Seq2[Summary, error]
 	// EarlySignals returns the signals that are waiting for their sagas to start, oldest first. An empty tenant selects
 	// all tenants.
@@ -56,7 +56,7 @@ const (
 )
 
 // stateConditions holds the SQL condition that selects the instances in each state. The conditions must agree with
-// StateOf. "i" is the alias of the instance table, and pageOf replaces {ended} with "is not running".
+// StateOf. "i" is the alias of the instance table, and scanIDs replaces {ended} with "is not running".
 var stateConditions = map[State]string{
 	StateRunning:    "NOT ({ended})",
 	StateSucceeded:  "{ended} AND i.compensation_status IS NULL AND i.status = 'SU'",
@@ -269,8 +269,15 @@ func EarlySignals(ctx context.Context, cfg Config, tenant string) ([]Signal, err
 	return s.EarlySignals(ctx, tenant)
 }
 
-// listPage is the number of sagas that List reads at once.
-const listPage = 100
+const (
+	// listPage is the number of sagas that List loads at once.
+	listPage = 100
+	// maxListScan limits the number of ids that one scan of the table returns.
+	maxListScan = 100_000
+)
+
+// listPosition is a saga's place in the order of List. Ids alone have no order, because they may be XIDs.
+type listPosition struct{ started, id string }
 
 // List implements Lister. Only a filter with a business key can use an index; all other filters scan the table.
 func (s *SQL) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
@@ -287,9 +294,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	}
 	readNotices := sync.OnceValues(func() (map[string][]machine.Notice, error) { return s.retryNotices(ctx) })
 	definitions := s.newDefinitionCache()
-	before := "" // the last id of the previous page
-	for {
-		ids, err := s.pageOf(ctx, f, before)
+	for ids, err := range s.pagesOf(ctx, f) {
 		if err != nil {
 			return fmt.Errorf("saga log: list sagas: %w", err)
 		}
@@ -324,10 +329,30 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				return nil
 			}
 		}
-		if len(ids) < listPage {
-			return nil
+	}
+	return nil
+}
+
+// pagesOf yields the ids of the sagas that may match a filter. The start time has no index, so each query scans the
+// table. To keep these scans few, each returns ten times as many ids as the one before.
+func (s *SQL) pagesOf(ctx context.Context, f Filter) iter.Seq2[[]string, error] {
+	return func(yield func([]string, error) bool) {
+		var last listPosition
+		for limit := listPage; ; limit = min(10*limit, maxListScan) {
+			ids, err := s.scanIDs(ctx, f, &last, limit)
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for page := range slices.Chunk(ids, listPage) {
+				if !yield(page, nil) {
+					return
+				}
+			}
+			if len(ids) < limit {
+				return
+			}
 		}
-		before = ids[len(ids)-1]
 	}
 }
 
@@ -354,9 +379,9 @@ func (c definitionCache) of(ctx context.Context, i *machine.Instance) (Definitio
 	return d, nil
 }
 
-// pageOf returns the ids of the next page of sagas that may match a filter. summarize makes the exact check. before is
-// the last id of the previous page, or "" for the first page.
-func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, error) {
+// scanIDs returns the ids of up to limit sagas that come after last and may match a filter, and advances last. summarize
+// makes the exact check.
+func (s *SQL) scanIDs(ctx context.Context, f Filter, last *listPosition, limit int) (ids []string, err error) {
 	where := []string{"1 = 1"}
 	var args []any
 	addIf := func(wanted bool, condition string, values ...any) {
@@ -366,7 +391,7 @@ func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, er
 		}
 	}
 	hasRow := "EXISTS (SELECT 1 FROM {p}state_inst r WHERE " + s.equal("r.machine_inst_id", "i.id") + " AND "
-	addIf(before != "", "i.id < ?", before)
+	addIf(last.id != "", "i.gmt_started < ? OR i.gmt_started = ? AND i.id < ?", last.started, last.started, last.id)
 	addIf(f.State != "", stateConditions[f.State])
 	addIf(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
 	byOwnKey := f.BusinessKey != "" && !f.UncoveredSignals && !f.Unsettled // A nested saga's signals are listed under the outermost key.
@@ -383,8 +408,17 @@ func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, er
 	addIf(f.UnreadSignals, unread)
 	addIf(f.UncoveredSignals, uncovered)
 	addIf(f.Unsettled, inDoubt+" OR "+unread+" OR "+uncovered)
-	return s.queryStrings(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
-		strings.Join(where, " AND "), listPage), args...)
+	query := fmt.Sprintf("SELECT i.id, i.gmt_started FROM {p}state_machine_inst i WHERE %s ORDER BY i.gmt_started DESC, i.id DESC LIMIT %d",
+		strings.Join(where, " AND "), limit)
+	err = s.forEachRow(ctx, query, args, func(r *record) error {
+		*last = listPosition{r.text("gmt_started"), r.text("id")} // Do not parse the time: a damaged row must not end the list.
+		if t, ok := r.columns["gmt_started"].(time.Time); ok {
+			last.started = t.Format(timeLayout)
+		}
+		ids = append(ids, last.id)
+		return nil
+	})
+	return ids, err
 }
 
 // List implements Lister.
@@ -395,7 +429,9 @@ func (m *Memory) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 			return
 		}
 		m.mu.Lock()
-		ids := slices.Sorted(maps.Keys(m.instances))
+		ids := slices.SortedFunc(maps.Keys(m.instances), func(a, b string) int {
+			return cmp.Or(m.instances[a].Instance.Started.Compare(m.instances[b].Instance.Started), cmp.Compare(a, b))
+		})
 		m.mu.Unlock()
 		for _, id := range slices.Backward(ids) {
 			log, _ := m.Load(ctx, id) // This cannot fail, because a Memory never deletes an instance.
