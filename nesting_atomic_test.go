@@ -64,6 +64,38 @@ func TestAFailedRunInAHandlerDoesNotCommit(t *testing.T) {
 	})
 }
 
+// A reply without a receipt may come from a Java service that has written, or from a third party.
+func TestAFailedRunInAHandlerMayCallAServiceWithoutReceipts(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		get := func(handler work) work {
+			service := w.q.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				assert.NoError(t, handler(r.Context(), w.db))
+			}))
+			server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				service.ServeHTTP(httptest.NewRecorder(), r) // This drops the receipt.
+			}))
+			t.Cleanup(server.Close)
+			return func(ctx context.Context, _ outbox.Execer) error {
+				request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.URL, nil)
+				require.NoError(t, err)
+				reply, err := w.q.Transport(server.Client().Transport).RoundTrip(request)
+				if err != nil {
+					return err
+				}
+				return reply.Body.Close()
+			}
+		}
+		order := func(call work) error {
+			return w.runToEnd(t, w.remote(new(outcome).absorb(w.run(call, decline))))(t.Context(), w.db)
+		}
+		assert.NoError(t, order(get(nothing)))
+		assert.ErrorIs(t, order(get(add(row, 10))), tm.ErrHiddenError)
+		assert.Zero(t, w.balance(t, row))
+	})
+}
+
 func TestARunInAHandlerThatATryCalls(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
 		w := newWorld(t, impatient(driver, dsn))

@@ -321,6 +321,7 @@ func (o *Outgoing) checkMissingReceipt(ctx context.Context) error {
 	if joins && !o.cachedReply { // The reply may be Java's, but it may also come from a handler without the middleware.
 		o.call.NoteNoReceipt(ctx, o.name)
 		callfault.NoReceipt(ctx, o.name)
+		o.call.SetProbe(func() bool { return mayHaveBranch(ctx, o.call.Call) })
 	}
 	return nil
 }

@@ -86,6 +86,14 @@ func checkParticipation(ctx context.Context, call ext.Call, needed evidence) err
 		"call a third party, or a method that only reads, with the context of tm.Suspend", ErrNoReceipt)
 }
 
+// mayHaveBranch returns false if the coordinator confirms that a call without a receipt has registered no branch.
+func mayHaveBranch(ctx context.Context, call ext.Call) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout)
+	defer cancel()
+	found, err := ask(ctx, call.XID, ext.ReceiptQuery{Path: call.Path}) // of any period, as for needsClient
+	return found || err != nil
+}
+
 // ask sends q to the coordinator of transaction x.
 func ask(ctx context.Context, x string, q ext.ReceiptQuery) (bool, error) {
 	c := q.Claim()

@@ -106,10 +106,3 @@ func (a *Attempt) AdmitBranch(xid string) error {
 	defer a.mu.Unlock()
 	return a.readOnly[xid]
 }
-
-// MayHaveWork reports whether a commit of the scope's transaction could keep any work.
-func (s *Scope) MayHaveWork() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ledger.MayHaveWork()
-}

@@ -39,6 +39,8 @@ type Call struct {
 	record ledger.Call
 	// watch is nil unless the call's context has a CallWatch.
 	watch *CallWatch
+	// mayHaveBranch is set by SetProbe.
+	mayHaveBranch func() bool
 }
 
 // NewCall starts tracking an outgoing call in the transaction of ctx, and assigns its path.

@@ -20,24 +20,10 @@ func (s *Scope) EnterRun(ctx context.Context, name string) (_ context.Context, d
 	}
 	before := s.countWork()
 	return context.WithValue(ctx, runKey{}, s), func(failed bool) {
-		if failed && s.countWork() > before {
+		if failed && s.mayHaveWorkedSince(before) {
 			s.failRun(name)
 		}
 	}
-}
-
-// NoteChange records that a branch of s has changed data. For other branches, a commit equals a rollback.
-func (s *Scope) NoteChange() {
-	if s != nil {
-		s.changes.Add(1)
-	}
-}
-
-// countWork returns the number of changes, and of successful calls that may have made one.
-func (s *Scope) countWork() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return int(s.changes.Load()) + s.ledger.CountWorkingCalls()
 }
 
 // failRun prevents the commit. A note in the receipt does so and leaves the reply as it is. Without receipts, the call fails.

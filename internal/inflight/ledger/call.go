@@ -112,6 +112,9 @@ func (l *Ledger) callPath(number uint64) string {
 	return path
 }
 
+// EndedUnverified reports whether the call has succeeded without a receipt, and its service has stopped working on it.
+func (c *Call) EndedUnverified() bool { return c.outcome == Unverified && !c.mayOutlast }
+
 // Describe records the call's method name and idempotency key.
 func (c *Call) Describe(request Request) { c.request = request }
 

@@ -135,10 +135,8 @@ func (l *Ledger) CountWorkingCalls() (count int) {
 	return count
 }
 
-// MayHaveWork reports whether the scope has a branch, or a service that it has involved may have one.
-func (l *Ledger) MayHaveWork() bool {
-	return l.HasBranches() || l.CountWorkingCalls() > 0 || l.handedOn
-}
+// HasWorkBesideCalls reports whether the scope has a branch, or has handed the transaction on without tracking a call.
+func (l *Ledger) HasWorkBesideCalls() bool { return l.HasBranches() || l.handedOn }
 
 // HasCalls reports whether AddCall was called.
 func (l *Ledger) HasCalls() bool { return len(l.calls) > 0 }
