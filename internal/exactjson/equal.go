@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -21,7 +20,11 @@ import (
 type comparer struct {
 	// exporting selects the weaker comparison of Export.
 	exporting bool
+	// traits caches the results of traitsOf.
+	traits map[reflect.Type]traits
 }
+
+func newComparer(exporting bool) comparer { return comparer{exporting, map[reflect.Type]traits{}} }
 
 var (
 	errUnexported = errors.New(`it is not exported; export it, or tag it json:"-" if it is not needed later`)
@@ -41,10 +44,10 @@ func (c comparer) compare(want, got reflect.Value) error {
 			return changedUnless(c.exporting)
 		}
 		return c.compare(want.Elem(), got.Elem())
-	case !encodesItself(want):
+	case !c.encodesItself(want):
 	case c.exporting:
 		return nil
-	case traitsOf(t).decodes:
+	case c.traitsOf(t).decodes:
 		// The JSON of a set has a random order, and omitempty and omitzero drop values whose JSON differs.
 		return changedUnless(sameJSON(want, got) || isEmpty(want) && isEmpty(got) || reflect.DeepEqual(want.Interface(), got.Interface()))
 	}
@@ -103,7 +106,7 @@ func isEmpty(v reflect.Value) bool {
 }
 
 func (c comparer) compareFields(want, got reflect.Value) error {
-	for _, f := range traitsOf(want.Type()).fields {
+	for _, f := range c.traitsOf(want.Type()).fields {
 		wantField, gotField := want.FieldByIndex(f.Index), got.FieldByIndex(f.Index)
 		if !isHidden(f) {
 			if err := c.compare(wantField, gotField); err != nil {
@@ -165,15 +168,15 @@ func keyText(key reflect.Value) string {
 
 // encodesItself reports whether a method of v's type encodes all of v. That is not so for a struct that has only inherited
 // the method, as struct{time.Time; Amount int} does.
-func encodesItself(v reflect.Value) bool {
-	if !v.CanInterface() || !traitsOf(v.Type()).encodes {
+func (c comparer) encodesItself(v reflect.Value) bool {
+	if !v.CanInterface() || !c.traitsOf(v.Type()).encodes {
 		return false
 	}
 	if v.Kind() != reflect.Struct || v.NumField() == 1 {
 		return true
 	}
 	for f, field := range v.Fields() {
-		if f.Anonymous && field.CanInterface() && traitsOf(f.Type).encodes && sameJSON(v, field) {
+		if f.Anonymous && field.CanInterface() && c.traitsOf(f.Type).encodes && sameJSON(v, field) {
 			return false
 		}
 	}
@@ -206,18 +209,15 @@ type traits struct {
 	fields []reflect.StructField
 }
 
-// knownTraits maps a reflect.Type to its *traits.
-var knownTraits sync.Map
-
-func traitsOf(t reflect.Type) *traits {
-	if known, ok := knownTraits.Load(t); ok {
-		return known.(*traits)
+func (c comparer) traitsOf(t reflect.Type) traits {
+	if known, ok := c.traits[t]; ok {
+		return known
 	}
-	found := &traits{encodes: implementsAny(t, marshaler, textMarshaler), decodes: implementsAny(t, unmarshaler, textUnmarshaler)}
+	found := traits{encodes: implementsAny(t, marshaler, textMarshaler), decodes: implementsAny(t, unmarshaler, textUnmarshaler)}
 	if t.Kind() == reflect.Struct {
 		found.fields = dataFields(t)
 	}
-	knownTraits.Store(t, found)
+	c.traits[t] = found
 	return found
 }
 

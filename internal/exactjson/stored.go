@@ -47,7 +47,7 @@ func encodeAs(form any, want reflect.Value) ([]byte, error) {
 	if err := Unmarshal(data, got.Interface()); err != nil {
 		return nil, err
 	}
-	if err := (comparer{}).compare(want, got.Elem()); err != nil {
+	if err := newComparer(false /* exporting */).compare(want, got.Elem()); err != nil {
 		return nil, err
 	}
 	return data, Diff(data, got.Interface()).Loss()
@@ -77,7 +77,7 @@ func checkExported(v reflect.Value) error {
 		// The receiver's type may be able to decode it. A comparison of v with itself still finds unexported fields.
 		got.Elem().Set(v)
 	}
-	return comparer{exporting: true}.compare(v, got.Elem())
+	return newComparer(true /* exporting */).compare(v, got.Elem())
 }
 
 // CheckType returns an error if t has a field that JSON cannot hold. Call it before work whose result is to be stored.
