@@ -116,6 +116,31 @@ func TestARunInAHandlerThatATryCalls(t *testing.T) {
 	})
 }
 
+func TestAHookOfARunInATryWaitsForTheOuterDecision(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		var added bool
+		mailsOf := func(try func(mail work) work, end work) (mails int) {
+			send := tm.Hook{AfterCommit: func(context.Context, tm.Info) { mails++ }}
+			mail := func(ctx context.Context, _ outbox.Execer) error {
+				return w.q.RunWith(ctx, tm.Options{Hooks: []tm.Hook{send}}, func(ctx context.Context) error { // as if it joined, it ignores Hooks
+					added = tm.AddHook(ctx, send)
+					return nil
+				})
+			}
+			_ = w.runToEnd(t, w.try(w.action(false, try(mail), nothing, nothing)), end)(t.Context(), w.db)
+			return mails
+		}
+		direct := func(mail work) work { return mail }
+		assert.Equal(t, 1, mailsOf(direct, nothing))
+		assert.Zero(t, mailsOf(direct, decline))
+		assert.Zero(t, mailsOf(func(mail work) work { return new(outcome).absorb(w.run(mail, decline)) }, nothing), "the Run has rolled back")
+		assert.True(t, added)
+		assert.Zero(t, mailsOf(w.remote, decline))
+		assert.False(t, added, "a handler does not learn the outer decision")
+	})
+}
+
 // The Run commits before the outer transaction is decided, but its try must wait for that decision.
 func TestATryInARunInATry(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, driver, dsn string) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Config configures a Manager. All fields are optional.
@@ -67,8 +69,14 @@ type Hook struct {
 // AddHook adds a hook to the transaction that ctx carries, after its other hooks. Use its AfterCommit for actions that
 // must happen only if the transaction commits, such as sending an email. AddHook returns false and has no effect if
 // this process did not begin the transaction, or if it is too late to call the hook.
+//
+// In a Run inside a try, the hook goes to the try's transaction. Its AfterCommit is called only if the Run commits too.
 func AddHook(ctx context.Context, h Hook) bool {
 	t := txFromContext(ctx)
+	if try := xid.Enclosing(ctx); try.IsTry() && t != nil {
+		h.AfterCommit = t.ifCommitted(h.AfterCommit)
+		t = enclosingTx(ctx, try.XID)
+	}
 	if t == nil {
 		return false
 	}

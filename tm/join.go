@@ -36,6 +36,12 @@ func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx con
 		opts.Timeout = min(max(time.Until(deadline), time.Millisecond), maxTimeout)
 	}
 	enclosure := xid.Enclosure{XID: xid.Active(ctx), BranchType: xid.ActiveType(ctx)}
+	if enclosure.IsTry() {
+		opts.Hooks = nil // as in a Run that joins: the commit of this Run is not the decision that they expect
+		if t := txFromContext(ctx); t != nil {
+			ctx = context.WithValue(ctx, enclosingTxKey{}, t)
+		}
+	}
 	var scope *inflight.Scope // of the latest attempt
 	tries := inflight.NewNestedTries(ctx)
 	cancelTries := func() {
@@ -64,4 +70,27 @@ func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx con
 			"or %s", err, withoutRollback)
 	}
 	return err
+}
+
+type enclosingTxKey struct{}
+
+// enclosingTx returns the Tx with the XID x, if ctx belongs to a Run inside one of its tries. Otherwise it returns nil.
+func enclosingTx(ctx context.Context, x string) *Tx {
+	t, _ := ctx.Value(enclosingTxKey{}).(*Tx)
+	if t == nil || t.xid != x {
+		return nil
+	}
+	return t
+}
+
+// ifCommitted returns a callback that calls fn only if t has committed. It returns nil if fn is nil.
+func (t *Tx) ifCommitted(fn func(context.Context, Info)) func(context.Context, Info) {
+	if fn == nil {
+		return nil
+	}
+	return func(ctx context.Context, info Info) {
+		if s, _ := t.current(); s == committed {
+			fn(ctx, info)
+		}
+	}
 }

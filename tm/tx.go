@@ -328,7 +328,7 @@ func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
 func txFromContext(ctx context.Context) *Tx {
 	t, _ := ctx.Value(txKey{}).(*Tx)
 	if t == nil || t.xid != xid.Active(ctx) {
-		return nil
+		return enclosingTx(ctx, xid.Active(ctx)) // An action that a Run calls inside a try is in the try's transaction.
 	}
 	return t
 }
