@@ -53,8 +53,8 @@ type Problems struct {
 	More bool `json:"more,omitempty"`
 }
 
-// GroupByProblem groups stuck transactions by their Problem, the largest group first. Each transaction without a
-// Problem forms a separate group.
+// GroupByProblem groups stuck transactions by their Problem, the largest group first, and then the oldest. Each
+// transaction without a Problem forms a separate group.
 func GroupByProblem(stuck []Transaction) []ProblemGroup {
 	groups := []ProblemGroup{}
 	groupIndexes := map[Problem]int{}
@@ -72,7 +72,9 @@ func GroupByProblem(stuck []Transaction) []ProblemGroup {
 			groups[i].Example = t
 		}
 	}
-	slices.SortStableFunc(groups, func(a, b ProblemGroup) int { return cmp.Compare(b.Count, a.Count) })
+	slices.SortStableFunc(groups, func(a, b ProblemGroup) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), a.Example.Began.Compare(b.Example.Began))
+	})
 	return groups
 }
 

@@ -95,6 +95,7 @@ func (s *scenario) begin(name string, timeout time.Duration) *tm.Tx {
 	tx, err := s.shop.TM().Begin(s.t.Context(), tm.Options{Name: "placeOrder", BusinessKey: "order-" + name, Timeout: timeout})
 	require.NoError(s.t, err)
 	s.ids["<"+name+">"] = tx.XID()
+	time.Sleep(time.Millisecond) // Lists are sorted by the millisecond of the begin.
 	return tx
 }
 
