@@ -240,6 +240,9 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	if hasNote(headers, ext.NoWorkNote(xid.ID(o.call.XID))) {
 		o.call.LeftNoWork()
 	}
+	if o.call.Retry && hasNote(headers, ext.LookupNote(xid.ID(o.call.XID))) {
+		o.call.NoteLookup()
+	}
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
 	if kind == receiptRevoked && err == nil { // The reply began as a success, but the handler failed later.
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)

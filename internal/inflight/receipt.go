@@ -82,7 +82,11 @@ func (s *Scope) Receipt() ext.Receipt {
 
 // Reply returns the value of Qiao-Receipt for a handler's reply: the receipt r, and its notes.
 func (s *Scope) Reply(r ext.Receipt) string {
-	text := s.HiddenError().AppendTo(r.String())
+	hidden := s.HiddenError()
+	text := hidden.AppendTo(r.String())
+	if s.ServesRetry() && !r.HasWork() && hidden.Exception == "" && s.lookedUp() {
+		text += ", " + ext.LookupNote(r.Transaction)
+	}
 	// A service that has forwarded the request's header may forward the note too, although its own reads are unchecked.
 	if s.Repeatable() && s.config.ForwardedPath == "" {
 		text += ", " + ext.RepeatableNote(r.Transaction)
@@ -178,6 +182,21 @@ func (s *Scope) NoteLookup() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ledger.NoteLookup()
+}
+
+func (s *Scope) lookedUp() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.LookedUp()
+}
+
+// NoteLookup records that the call's reply has ext.LookupNote.
+func (c *Call) NoteLookup() {
+	if s := c.scope; s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		c.record.NoteLookup()
+	}
 }
 
 // Attempts holds the initiator's record of the earlier, rolled-back attempts of a

@@ -116,6 +116,10 @@ func RepeatableNote(transaction int64) string {
 // even through a failed call. It follows the final receipt in Qiao-Receipt, after a comma.
 func NoWorkNote(transaction int64) string { return strconv.FormatInt(transaction, 10) + " no-work" }
 
+// LookupNote returns the note by which a handler without work in a retry confirms that it has looked at its data, so that
+// its reply is not taken for a cached one. It follows the receipt in Qiao-Receipt, after a comma.
+func LookupNote(transaction int64) string { return strconv.FormatInt(transaction, 10) + " looked-up" }
+
 // MaxCallTimeout is the largest value of the parameter "timeout" in Qiao-Call. This value also means that the caller
 // has no timeout.
 const MaxCallTimeout = 24 * time.Hour

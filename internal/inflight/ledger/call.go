@@ -40,6 +40,8 @@ type Call struct {
 	mayOutlast bool
 	// leftNoWork is true if the call is known to have registered no branch, directly or through other calls.
 	leftNoWork bool
+	// lookedUp is set by NoteLookup.
+	lookedUp bool
 }
 
 // Outcome is the result of a call so far. It can change, for example when a reply breaks after its headers.

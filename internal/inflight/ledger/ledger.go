@@ -149,10 +149,10 @@ func (l *Ledger) HasStarted() bool { return l.HasBranches() || l.HasCalls() || l
 func (l *Ledger) Receipt() ext.Receipt { return l.receipt(l.config.UsesReceipts() /* listSelf */) }
 
 // Seal records that the scope's function or handler has returned, and returns the final receipt. That receipt lists the
-// scope only after IssueMark or NoteLookup. For the effects on later work, see IssueMark and Settle.
+// scope only if it has issued a mark. For the effects on later work, see IssueMark and Settle.
 func (l *Ledger) Seal() ext.Receipt {
 	l.sealed = true
-	return l.receipt(l.markIssued || l.lookedUp /* listSelf */)
+	return l.receipt(l.markIssued /* listSelf */)
 }
 
 // Unseal undoes Seal.

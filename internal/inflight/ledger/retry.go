@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -14,8 +15,8 @@ import (
 // The evidence is the receipt, a reply header that names the transaction and counts
 // the branches that the call has registered. A reply is suspect if its receipt names
 // another transaction (the outcome Replayed). It is also suspect if the receipt
-// lists no scope, although the same request did work in an earlier attempt. A handler
-// that has looked at its data and found nothing to do lists its scope without a branch.
+// counts no branch, although the same request did work in an earlier attempt, unless the
+// handler says that it has looked at its data (ext.LookupNote).
 
 // Request identifies a call across the attempts of a transaction.
 type Request struct {
@@ -46,9 +47,16 @@ func (l *Ledger) RequestsWithWork(orphanedCall string) RequestSet {
 	return requests
 }
 
-// NoteLookup records that the handler has looked at data that its service writes, which makes the final receipt list the
-// scope even without a branch.
+// NoteLookup records that the handler has looked at data that its service writes.
 func (l *Ledger) NoteLookup() { l.lookedUp = true }
+
+// NoteLookup records that the call's reply has ext.LookupNote.
+func (c *Call) NoteLookup() { c.lookedUp = true }
+
+// LookedUp reports whether the handler, or a service that it has called successfully, has looked at data that it writes.
+func (l *Ledger) LookedUp() bool {
+	return l.lookedUp || slices.ContainsFunc(l.calls, func(c *Call) bool { return c.lookedUp && c.outcome == Verified })
+}
 
 // StoredReply returns the name of the first call that seems to have received a cached reply from an earlier attempt.
 // Such a call either has the outcome Replayed, or was expected to do work and has done none.
@@ -91,5 +99,5 @@ func (c *Call) hasWork() bool { return c.receipt.HasWork() }
 // stand for further calls whose work is unknown.
 func (c *Call) provesNoWork() bool {
 	isAT := c.header.BranchType == ""
-	return isAT && c.outcome == Verified && !c.hasWork() && len(c.receipt.Scopes) == 0 && len(c.receipt.Unverified) == 0
+	return isAT && c.outcome == Verified && !c.hasWork() && !c.lookedUp && len(c.receipt.Unverified) == 0
 }

@@ -139,6 +139,8 @@ func (s *script) run(t *testing.T, step *datadriven.TestData) string {
 		l.AddBranch()
 	case "unmarked":
 		l.NoteUnmarkedBranch()
+	case "looked-up":
+		s.calls[step.CmdArgs[0].Key].NoteLookup()
 	case "hand-on":
 		l.HandOn()
 	case "seal":
