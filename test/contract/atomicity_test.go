@@ -8,32 +8,48 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/tm"
 )
 
+const allOrNothing = "guarantees.md#all-or-nothing"
+
 var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "commit", states: "guarantees.md#durability", spansEvent: true, run: commitSurvives},
-	{name: "rollback", states: "guarantees.md#all-or-nothing", spansEvent: true, run: rollbackRestoresEveryRow},
-	{name: "timeout", states: "guarantees.md#all-or-nothing", run: commitAfterTheTimeoutFails},
-	{name: "commit-at-timeout", states: "guarantees.md#all-or-nothing", run: commitAtTheTimeoutHasOneDecision},
+	{name: "rollback", states: allOrNothing, spansEvent: true, run: rollbackRestoresEveryRow},
+	{name: "timeout", states: allOrNothing, run: commitAfterTheTimeoutFails},
+	{name: "commit-at-timeout", states: allOrNothing, run: commitAtTheTimeoutHasOneDecision},
 	{name: "dirty-row-kept", states: "guarantees.md#your-part", run: rollbackKeepsAnOutsideWrite},
-	{name: "dirty-row-reported", states: "guarantees.md#all-or-nothing", run: stuckRollbackIsReported},
-	{name: "lost-reply-and-dead-caller", states: "guarantees.md#all-or-nothing", only: pattern{"event": {kill}}, run: callerLosesItsReplyAndDies},
-	{name: "run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInASagaStepKeepsNothing},
+	{name: "dirty-row-reported", states: allOrNothing, run: stuckRollbackIsReported},
+	{name: "lost-reply-and-dead-caller", states: allOrNothing, only: pattern{"event": {kill}}, run: callerLosesItsReplyAndDies},
+	{name: "run-in-saga-step", states: allOrNothing, only: goCaller, run: failedRunInASagaStepKeepsNothing},
 	{name: "write-in-saga-step", states: "guarantees.md#your-part", only: goCaller, run: sagaStepBlocksNoRollback},
 	{name: "procedure-in-saga-step", states: "guarantees.md#your-part", only: goOnPostgreSQL, run: procedureInASagaStepBlocksNoRollback},
-	{name: "procedure-in-run-in-saga-step", states: "guarantees.md#all-or-nothing", only: goOnPostgreSQL, run: failedRunUndoesAProcedure},
-	{name: "saga-in-run", states: "guarantees.md#all-or-nothing", only: goCaller, run: rollbackUndoesASaga},
-	{name: "run-in-try", states: "guarantees.md#all-or-nothing", only: goCaller, run: failedRunInATryKeepsNothing},
-	{name: "try-before-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(true)},
-	{name: "try-after-write", states: "guarantees.md#all-or-nothing", only: goCaller, run: tryAndWriteShareARow(false)},
-	{name: "late-write", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(0)},
-	{name: "late-write-elsewhere", states: "guarantees.md#all-or-nothing", only: goWithSeata, run: lateWriteIsNotKept(1)},
-	{name: "once-after-commit", states: "guarantees.md#all-or-nothing", only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(nil)},
-	{name: "once-after-rollback", states: "guarantees.md#all-or-nothing", only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(errDeclined)},
-	{name: "once-after-dead-caller", states: "guarantees.md#all-or-nothing", only: pattern{"caller": {inGo}, "event": {kill}}, run: keyOfADeadCallerIsFreed},
-	{name: "shop-books", states: "guarantees.md#all-or-nothing", run: checkOrders},
+	{name: "procedure-in-run-in-saga-step", states: allOrNothing, only: goOnPostgreSQL, run: failedRunUndoesAProcedure},
+	{name: "saga-in-run", states: allOrNothing, only: goCaller, run: rollbackUndoesASaga},
+	{name: "suspended-saga", states: allOrNothing, only: goCaller, run: suspendedSagaIsIndependent},
+	{name: "forged-headers", states: allOrNothing, only: goToGo, run: forgedHeadersKeepRunAtomic},
+	{name: "run-in-handler", states: allOrNothing, only: goCallee, run: failedRunInAHandlerKeepsNothing},
+	{name: "run-in-handler-of-try", states: allOrNothing, only: goToGo, run: failedRunBehindATryKeepsNothing},
+	{name: "ignored-try", states: allOrNothing, only: goCaller, run: ignoredTryIsCancelled},
+	{name: "ignored-try-in-handler", states: allOrNothing, only: goCallee, run: tryThatAHandlerIgnoresIsCancelled},
+	{name: "ignored-call-of-try", states: allOrNothing, only: goCallee, run: tryOfAnIgnoredCallIsCancelled},
+	{name: "failed-call-in-confirm", states: allOrNothing, only: goCaller, run: confirmIsRepeatedAfterAFailedCall},
+	{name: "unfenced-write", states: allOrNothing, only: goCaller, run: cancelUndoesNoFailedWrite},
+	{name: "run-in-try", states: allOrNothing, only: goCaller, run: failedRunInATryKeepsNothing},
+	{name: "try-before-write", states: allOrNothing, only: goCaller, run: tryAndWriteShareARow(true)},
+	{name: "try-after-write", states: allOrNothing, only: goCaller, run: tryAndWriteShareARow(false)},
+	{name: "late-write", states: allOrNothing, only: goWithSeata, run: lateWriteIsNotKept(0)},
+	{name: "late-write-elsewhere", states: allOrNothing, only: goWithSeata, run: lateWriteIsNotKept(1)},
+	{name: "once-after-commit", states: allOrNothing, only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(nil)},
+	{name: "once-after-rollback", states: allOrNothing, only: goCaller, spansEvent: true, run: repeatedOrderIsPlacedOnce(errDeclined)},
+	{name: "once-after-dead-caller", states: allOrNothing, only: pattern{"caller": {inGo}, "event": {kill}}, run: keyOfADeadCallerIsFreed},
+	{name: "once-with-another-request", states: allOrNothing, only: goCaller, run: keyOfAnotherRequestIsRefused},
+	{name: "lost-store", states: allOrNothing, only: pattern{"event": {kill}}, run: runTellsTheTruthAfterALostStore},
+	{name: "shop-books", states: allOrNothing, run: checkOrders},
 }}
 
 // order takes stock in both databases.
@@ -180,10 +196,10 @@ func (r *run) cuttingInAProcedure() handler {
 func procedureInASagaStepBlocksNoRollback(r *run) {
 	holder := r.begin()
 	r.must(holder.exec(cutPrice, r.id))
-	err := r.newRequest().block(command{Op: opSagaStep}, r.cuttingInAProcedure())
-	holder.ended = true
-	r.mustFailWith(errDeclined, holder.do(endWith(errDeclined)))
-	r.expectStored(r.orderDB, loadPrice, 100-ifCommitted(err, 30))
+	request := r.newRequest()
+	step := r.start(func() error { return request.block(command{Op: opSagaStep}, r.cuttingInAProcedure()) })
+	holder.rollBack()
+	r.expectStored(r.orderDB, loadPrice, 100-ifCommitted(step(), 30))
 }
 
 func failedRunUndoesAProcedure(r *run) {
@@ -196,40 +212,69 @@ func failedRunUndoesAProcedure(r *run) {
 func rollbackUndoesASaga(r *run) {
 	tx := r.begin()
 	compensation := r.register(executing("UPDATE product SET price = price + 30 WHERE id = ?", r.id))
-	r.must(tx.block(command{Op: opSagaStep, ID: compensation}, executing(cutPrice, r.id)))
+	err := tx.block(command{Op: opSagaStep, ID: compensation}, executing(cutPrice, r.id))
 	tx.rollBack()
 	r.expectStored(r.orderDB, loadPrice, 100)
-}
-
-func failedRunInATryKeepsNothing(r *run) {
-	tx := r.begin()
-	try := r.register(within(opGlobal, inOrder(executing(cutPrice, r.id), declining)))
-	r.mustFailWith(errDeclined, tx.do(command{Op: opTry, Args: []any{try, r.register(doingNothing), r.register(doingNothing)}}))
-	tx.rollBack()
-	r.expectStored(r.orderDB, loadPrice, 100)
-}
-
-// tryAndWriteShareARow rolls back an AT write and a TCC action on one row. Each statement also advances a column, as an
-// ORM does with a version or a timestamp.
-func tryAndWriteShareARow(tryFirst bool) func(*run) {
-	return func(r *run) {
-		moving := func(amount int) handler {
-			return executing("UPDATE product SET stock = stock + ?, price = price + 1 WHERE id = ?", amount, r.id)
-		}
-		trying := func(s *session) error {
-			return s.do(command{Op: opTry, Args: []any{r.register(moving(-5)), r.register(doingNothing), r.register(moving(5))}})
-		}
-		steps := inOrder(moving(-30), trying)
-		if tryFirst {
-			steps = inOrder(trying, moving(-30))
-		}
-		tx := r.begin()
-		r.must(steps(tx.session))
-		tx.ended = true
-		r.mustFailWith(errDeclined, tx.do(endWith(errDeclined)))
-		if tryFirst {
-			r.must(r.awaitEnd(tx.xid))
-		}
-		r.expectStored(r.orderDB, loadStock, 100)
+	if err != nil {
+		r.mustFailWith(saga.ErrInTransaction, err)
 	}
+}
+
+func suspendedSagaIsIndependent(r *run) {
+	tx := r.begin()
+	r.must(within(opSuspend, within(opSagaStep, executing(cutPrice, r.id)))(tx.session))
+	tx.rollBack()
+	r.expectStored(r.orderDB, loadPrice, 70)
+}
+
+// forgedHeadersKeepRunAtomic names a transaction that does not exist, with each branch type.
+func forgedHeadersKeepRunAtomic(r *run) {
+	request := r.newRequest()
+	for _, branchType := range []string{xid.TypeAT, xid.TypeTCC, xid.TypeSaga, xid.TypeSagaAnnotation} {
+		runs, err := request.callForged("127.0.0.1:1:1", branchType, inRun(inOrder(r.taking(), declining)))
+		if runs == 0 {
+			r.must(err)
+		}
+		r.expect(err != nil, "the call with the type %s succeeded although its handler failed", branchType)
+		r.expectStored(r.stockDB, loadStock, 100)
+	}
+}
+
+// failedRunInAHandlerKeepsNothing has a handler that replies with success, for example with an error code in the body.
+func failedRunInAHandlerKeepsNothing(r *run) {
+	tx := r.beginOrder()
+	runs, err := tx.callOnce(r.replicaURL(0), ignoringFailure(inRun(inOrder(r.taking(), declining))))
+	if runs == 0 {
+		r.must(err)
+	}
+	err = tx.end(err)
+	r.expectStored(r.stockDB, loadStock, 100)
+	r.expectStored(r.orderDB, loadStock, 100-ifCommitted(err, 30))
+}
+
+// runTellsTheTruthAfterALostStore needs a system of its own, because the other scenarios have open transactions.
+func runTellsTheTruthAfterALostStore(r *run) {
+	own := startSystem(r.t, combination{singleLog, r.transport, inGo, inGo, r.database, r.style, noEvent})
+	if err := own.attempt(loseTheStore, r.headStart, func() {}); err != nil {
+		panic(abort{err})
+	}
+}
+
+func loseTheStore(r *run) {
+	r.addProducts(r.orderDB, 1, 2)
+	order, local := r.begin(), r.begin()
+	r.must(order.order())
+	r.must(local.exec(takeStock, r.id+1))
+
+	coordinator := r.nodes[0].(*testenv.Coordinator)
+	coordinator.Kill()
+	coordinator.AddArguments("--data", r.t.TempDir())
+	coordinator.Restart()
+
+	err := order.end(errDeclined)
+	if !errors.Is(err, tm.ErrHeuristic) && !errors.Is(err, tm.ErrOutcomeUnknown) {
+		r.expectOrder(err)
+	}
+	err = local.end(nil) // the caller knows all branches of this transaction, so it can undo them itself
+	r.expectStored(r.orderDB, "SELECT stock FROM product WHERE id = ? + 1", 100-ifCommitted(err, 30))
 }

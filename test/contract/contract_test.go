@@ -72,6 +72,7 @@ type scenario struct {
 var (
 	goCaller = pattern{"caller": {inGo}}
 	goCallee = pattern{"callee": {inGo}}
+	goToGo   = pattern{"caller": {inGo}, "callee": {inGo}}
 )
 
 func allScenarios() (all []scenario) {
@@ -99,6 +100,8 @@ func TestContract(t *testing.T) {
 	}
 }
 
+var qiaoServers = []string{singleLog, clusterLog, sqlStore, redisStore, electedSQL, electedRedis}
+
 // formerFaults lists combinations of more than two values in which a guarantee has been broken.
 var formerFaults = []pattern{
 	{"callee": {inGo}, "style": {readOnlyTx}, "database": {mariaDB, mySQL}},
@@ -106,6 +109,11 @@ var formerFaults = []pattern{
 	{"callee": {inGo}, "transport": {overDubbo}, "event": {rejectedCall}, "caller": {inGo}},
 	{"caller": {inGo}, "transport": {overDubbo}, "event": {deadReplica}},
 	{"caller": {inGo}, "transport": {overTriple}, "event": {deadReplica}},
+	{"caller": {inGo}, "callee": {inJava}, "transport": {overTriple}},
+	{"caller": {inGo}, "callee": {inGo}, "transport": {overHTTP}, "coordinator": qiaoServers},
+	{"caller": {inGo}, "callee": {inGo}, "transport": {overGRPC}, "coordinator": qiaoServers},
+	{"caller": {inGo}, "callee": {inGo}, "transport": {overTriple}, "coordinator": qiaoServers},
+	{"caller": {inGo}, "callee": {inGo}, "transport": {overDubbo}, "coordinator": qiaoServers},
 	{"callee": {inJava}, "style": {localTx}, "coordinator": {singleLog, clusterLog}},
 }
 
@@ -153,6 +161,7 @@ func runInNamespace(t *testing.T) {
 func testCombination(t *testing.T, c combination, gaps gapList, total *tally) {
 	selected, err := regexp.Compile(*onlyScenarios)
 	require.NoError(t, err)
+	require.NoError(t, os.RemoveAll(logDirectory(t)))
 	s := startSystem(t, c)
 	var paused []func() (struct{}, bool)
 	for _, sc := range allScenarios() {

@@ -126,6 +126,21 @@ func within(op operation, h handler) handler {
 	return func(s *session) error { return s.block(command{Op: op}, h) }
 }
 
+// inRun returns a handler that runs h in Run, or in a method with @GlobalTransactional.
+func inRun(h handler) handler {
+	return func(s *session) error {
+		return s.block(command{Op: opGlobal, Name: "handler", TimeoutMillis: orderTimeout.Milliseconds()}, h)
+	}
+}
+
+// ignoringFailure returns a handler that runs h, and succeeds even if h fails.
+func ignoringFailure(h handler) handler {
+	return func(s *session) error {
+		_ = h(s)
+		return nil
+	}
+}
+
 // executing returns a handler that runs one statement.
 func executing(statement string, args ...any) handler {
 	return func(s *session) error { return s.exec(statement, args...) }

@@ -29,34 +29,6 @@
   fails: [dirty-read-of-union]
   failure: returned 70
 
-# Modes inside each other
-
-- case: SQL that AT cannot analyze, such as a stored procedure, in a saga step or TCC function
-  reason: >-
-    Programs choose these modes for such SQL, so it runs with a warning. It can block another transaction's rollback,
-    and a failed Run reports ErrHeuristic for it. WithGlobalLocks and RequiresNew refuse it instead.
-  where: [{}]
-  fails: [procedure-in-*]
-  failure: the database has (40|70)
-
-- case: a saga that was started inside `Run`, which a rollback does not compensate
-  reason: The saga is a transaction of its own, and has ended by then. Its start logs a warning that names the outbox.
-  where: [{}]
-  fails: [saga-in-run]
-  failure: the database has 70
-
-- case: a `Run` in a TCC try without a fence, whose writes only `Cancel` undoes
-  reason: Cancel must undo a try that has failed halfway. If Run rolled back too, the writes would be undone twice.
-  where: [{}]
-  fails: [run-in-try]
-  failure: the database has 70
-
-- case: a row that one transaction changes under AT and then in a TCC try, if `Cancel` does not restore it exactly
-  reason: AT's rollback cannot tell the action's change from a stranger's, so it reports a dirty row.
-  where: [{}]
-  fails: [try-after-write]
-  failure: the database has (65|70)
-
 # Stores
 
 - case: lists of over 500 rows and aggregates of over 100, on the embedded log or an elected node, with a counter or in a read-only snapshot
@@ -120,6 +92,19 @@
   fails: [dropped-xid]
   failure: the database has 70
 
+- case: with Seata's server, a guessed XID
+  reason: Its XIDs count up.
+  where: [{coordinator: [Seata]}]
+  fails: [guessed-xid]
+  failure: the database has 100
+
+- case: &no-part a call that did not take part, with Seata's server or a Java caller, or if a Java service could have served it
+  reason: Seata's server knows nothing about the call, and the starter accepts a reply without a receipt.
+  java: A call succeeds without taking part
+  where: [{coordinator: [Seata]}, {caller: [Java]}]
+  fails: [call-without-middleware, fallback-page]
+  failure: &took-no-part although a call did not take part
+
 - case: with Seata's server, a write that races with the rollback, in Java or if another process has locked its row for the transaction
   reason: >-
     With a database store, that server accepts the branch, frees the row with the earlier branch, and undoes the late one only
@@ -179,6 +164,13 @@
   fails: [repeated-call*, dropped-xid]
   failure: the database has (40|70)
 
+- case: *no-part
+  reason: A Java callee gives no receipts over gRPC, so the caller cannot miss one.
+  java: Calls go over gRPC.
+  where: [{callee: [Java], transport: [gRPC]}]
+  fails: [fallback-page]
+  failure: *took-no-part
+
 # Java
 
 - case: plain queries in Java
@@ -188,6 +180,20 @@
   fails: [dirty-read-*, half-a-transfer]
   sometimes: [dirty-read-from-snapshot, shop-audits, hermitage-G1*, hermitage-OTV]
   failure: the query returned|the anomaly has occurred
+
+- case: *no-part
+  reason: Seata's client gives no receipts, so a route that has never given one looks like a Java service that has only read.
+  java: A call succeeds without taking part
+  where: [{callee: [Java]}]
+  fails: [call-without-middleware]
+  failure: *took-no-part
+
+- case: Dubbo's retry of a call that begins a transaction, to or from Java
+  reason: The starter neither sends nor checks the ID of a call.
+  java: Dubbo repeats a call that begins a transaction.
+  where: [{caller: [Java], transport: [Triple, dubbo]}, {callee: [Java], transport: [Triple, dubbo]}]
+  fails: [retried-initiator]
+  failure: the database has (40|10),
 
 - case: Java code that saves a row which another process has loaded
   reason: The starter remembers reads in its own memory.

@@ -78,9 +78,9 @@ func (s *goService) open(ctx context.Context) (err error) {
 	}
 	s.action, err = tcc.Register(ctx, s.app.Client().RM(), tcc.Action[tccHandlers]{
 		Name:    s.config.Name + "-action",
-		Try:     func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Try) },
-		Confirm: func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Confirm) },
-		Cancel:  func(ctx context.Context, h tccHandlers) error { return s.handle(qiao.AllowLocal(ctx), h.Cancel) },
+		Try:     func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Try) },
+		Confirm: func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Confirm) },
+		Cancel:  func(ctx context.Context, h tccHandlers) error { return s.handle(ctx, h.Cancel) },
 	})
 	if err != nil {
 		return err
@@ -169,6 +169,13 @@ func (i *interpreter) perform(ctx context.Context, db statements, c command) (va
 		err = block(context.Background())
 	case opAllowDirty:
 		err = block(datasource.AllowDirty(ctx))
+	case opAllowLocal:
+		err = block(qiao.AllowLocal(ctx))
+	case opSuspend:
+		outside, _ := tm.Suspend(ctx)
+		err = block(outside)
+	case opForge:
+		err = block(xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType))
 	case opXA:
 		err = i.block(ctx, i.xa)
 	case opSagaStep:
@@ -192,7 +199,7 @@ func (i *interpreter) runOnce(ctx context.Context, c command, fn func(context.Co
 	if err != nil {
 		return err
 	}
-	_, err = once.Run(ctx, c.Key, func(ctx context.Context) (bool, error) { return true, fn(ctx) })
+	_, err = once.RunWith(ctx, c.Key, c.Fingerprint, func(ctx context.Context) (bool, error) { return true, fn(ctx) })
 	return err
 }
 

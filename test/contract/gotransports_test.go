@@ -216,7 +216,7 @@ func dubboStub(url string, kind dubboclient.ReferenceOption) (stub, error) {
 		return nil, err
 	}
 	return func(ctx context.Context, id string) error {
-		var reply any // over Triple, dubbo-go panics if it has to decode a Java exception into a string
+		var reply string
 		return conn.CallUnary(ctx, []any{id}, &reply, "run")
 	}, nil
 }

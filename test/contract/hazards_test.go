@@ -20,6 +20,12 @@ var hazards = guarantee{"Only the work that you meant to do", []scenario{
 	{name: "ignored-failure", states: meantWork, spansEvent: true, run: ignoredFailureAfterAWriteRollsBack},
 	{name: "harmless-failure", states: meantWork, spansEvent: true, run: failureWithoutAWriteCommits},
 	{name: "dropped-xid", states: meantWork, run: callWithoutItsXIDWritesNothing},
+	{name: "failed-call", states: meantWork, run: failedCallIsAnError},
+	{name: "call-without-middleware", states: meantWork, run: callOutsideOfTheTransactionIsRefused},
+	{name: "fallback-page", states: meantWork, run: fallbackPageCommitsNothing},
+	{name: "suspended-call", states: meantWork, only: goCaller, run: suspendedCallNeedsNoReceipt},
+	{name: "retried-initiator", states: meantWork, only: pattern{"transport": {overTriple, overDubbo}}, run: retriedInitiatorCommitsOnce},
+	{name: "guessed-xid", states: meantWork, only: goToGo, run: guessedXIDJoinsNothing},
 	{name: "running-call", states: meantWork, run: runningCallRollsBack},
 	{name: "lost-context", states: meantWork, run: writeWithoutTheContextFails},
 	{name: "background-task", states: "guarantees.md#your-part", only: goCaller, run: commitWaitsForABackgroundTask},
@@ -109,7 +115,7 @@ func failureWithoutAWriteCommits(r *run) {
 }
 
 func callWithoutItsXIDWritesNothing(r *run) {
-	r.must(eventually(func() error { return r.newRequest().callAt(r.droppingXID, doingNothing) })) // the proxy works
+	r.awaitProxy(r.droppingXID)
 	tx := r.beginOrder()
 	_, err := tx.callOnce(r.droppingXID, r.taking())
 	tx.rollBack()
@@ -144,8 +150,7 @@ func commitWaitsForABackgroundTask(r *run) {
 	pause := newGate()
 	defer pause.open()
 	tx := r.beginOrder()
-	callLate := func(s *session) error { return (&request{session: s, system: r.system}).call(r.taking()) }
-	r.must(tx.do(command{Op: opStartTask, ID: r.register(inOrder(pause.after(doingNothing), callLate))}))
+	r.must(tx.do(command{Op: opStartTask, ID: r.register(inOrder(pause.after(doingNothing), r.calling(r.taking())))}))
 	result := r.start(func() error { return tx.end(nil) })
 	pause.open()
 	r.must(result())

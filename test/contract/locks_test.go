@@ -28,6 +28,8 @@ var locks = guarantee{"Writers take turns", []scenario{
 	{name: "locked-save", states: "reads.md#writes-that-are-not-checked", run: lockingReadProtectsALaterSave},
 	{name: "locked-audit", states: "reads.md#when-a-query-still-locks-its-rows", run: lockedAuditAddsUp},
 	{name: "xa-commit", states: isolation, only: withXA, spansEvent: true, run: xaHidesItsWrite(nil)},
+	{name: "xa-own-writes", states: isolation, only: withXA, run: xaFunctionSeesItsWrites},
+	{name: "xa-own-writes-in-handler", states: isolation, only: withXA, run: xaHandlerSeesItsWrites},
 	{name: "xa-rollback", states: isolation, only: withXA, spansEvent: true, run: xaHidesItsWrite(errDeclined)},
 	{name: "tcc-commit", states: isolation, only: goCallee, spansEvent: true, run: tccFollowsTheDecision(nil)},
 	{name: "tcc-rollback", states: isolation, only: goCallee, spansEvent: true, run: tccFollowsTheDecision(errDeclined)},
@@ -154,22 +156,49 @@ func xaHidesItsWrite(outcome error) func(*run) {
 	}
 }
 
+// insertingAndChanging returns a handler that inserts the product under XA, takes stock, and stores the stock that it then reads.
+func (r *run) insertingAndChanging(stock *atomic.Int64) handler {
+	insert := executing("INSERT INTO product (id, code, shelf) VALUES (?, ?, ?)", r.id, r.id, r.id)
+	return within(opXA, inOrder(insert, executing(takeStock, r.id), querying(stock, loadStock, r.id)))
+}
+
+func xaFunctionSeesItsWrites(r *run) {
+	var stock atomic.Int64
+	var x atomic.Value
+	noteXID := func(s *session) error {
+		x.Store(s.xid)
+		return nil
+	}
+	r.must(r.newRequest().call(inRun(inOrder(noteXID, r.insertingAndChanging(&stock)))))
+	r.expectRead(stock.Load(), 70)
+	r.must(r.awaitEnd(x.Load().(string)))
+	r.expectStored(r.xaDB, loadStock, 70)
+}
+
+func xaHandlerSeesItsWrites(r *run) {
+	var stock atomic.Int64
+	tx := r.begin()
+	r.must(tx.call(r.insertingAndChanging(&stock)))
+	r.expectRead(stock.Load(), 70)
+	tx.commit()
+	r.must(r.awaitEnd(tx.xid))
+	r.expectStored(r.xaDB, loadStock, 70)
+}
+
 func tccFollowsTheDecision(outcome error) func(*run) {
 	return func(r *run) {
 		var tried, confirmed, cancelled, failedOnce atomic.Bool
-		setting := func(done *atomic.Bool) string {
-			return r.register(func(*session) error {
+		setting := func(done *atomic.Bool) handler {
+			return func(*session) error {
 				if tried.Load() && !failedOnce.Swap(true) {
 					return errors.New("the coordinator must repeat its decision")
 				}
 				done.Store(true)
 				return nil
-			})
+			}
 		}
 		tx := r.beginOrder()
-		r.must(tx.call(func(s *session) error {
-			return s.do(command{Op: opTry, Args: []any{setting(&tried), setting(&confirmed), setting(&cancelled)}})
-		}))
+		r.must(tx.call(r.trying(setting(&tried), setting(&confirmed), setting(&cancelled))))
 		r.awaitEvent()
 		tx.decide(outcome)
 		r.must(r.awaitEnd(tx.xid))

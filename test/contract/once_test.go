@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao"
 )
 
 // beginOnce is like beginAt, for a transaction that runs once for the attempt's key.
@@ -47,6 +49,19 @@ func repeatedOrderIsPlacedOnce(cause error) func(*run) {
 		r.expect(firstErr != nil || !ran, "the function ran again, although the first attempt has committed")
 		r.expectOrder(nil)
 	}
+}
+
+func keyOfAnotherRequestIsRefused(r *run) {
+	request := r.newRequest()
+	place := func(fingerprint string) error {
+		begin := r.once(orderTimeout)
+		begin.Fingerprint = fingerprint
+		return request.block(begin, func(*session) error { return (&transaction{request: request, run: r}).order() })
+	}
+	r.must(place("a lamp"))
+	r.mustFailWith(qiao.ErrKeyReused, place("a chair"))
+	r.must(place("a lamp"))
+	r.expectOrder(nil)
 }
 
 func keyOfADeadCallerIsFreed(r *run) {

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -25,8 +28,12 @@ type command struct {
 	Retries       int    `json:"retries,omitempty"`
 	Repeatable    bool   `json:"repeatable,omitempty"`  // only in Go
 	RequiresNew   bool   `json:"requiresNew,omitempty"` // only in Go
-	// Key is the key of opOnce.
-	Key string `json:"key,omitempty"`
+	// Key and Fingerprint belong to opOnce.
+	Key         string `json:"key,omitempty"`
+	Fingerprint string `json:"fingerprint,omitempty"`
+	// XID and BranchType belong to opForge.
+	XID        string `json:"xid,omitempty"`
+	BranchType string `json:"branchType,omitempty"`
 }
 
 type operation string
@@ -45,8 +52,11 @@ const (
 	opLocal        operation = "local"
 	opReadOnly     operation = "read-only"
 	opLoseContext  operation = "lose-context"  // context.Background in Go, and another thread in Java
-	opIgnoreCancel operation = "ignore-cancel" // Go only: the block continues after its caller has left, as every handler does over dubbo
+	opIgnoreCancel operation = "ignore-cancel" // the block continues after its caller has left, as every handler does over dubbo
 	opAllowDirty   operation = "allow-dirty"   // only in Go
+	opAllowLocal   operation = "allow-local"   // only in Go
+	opSuspend      operation = "suspend"       // only in Go
+	opForge        operation = "forge"         // Go only: calls carry the command's XID and BranchType, as a stranger's requests may
 	opXA           operation = "xa"            // uses the XA database; only in Go
 	opSagaStep     operation = "saga-step"     // ID may name the handler of its compensation; only in Go
 
@@ -88,6 +98,7 @@ var errDeclined = errors.New("declined")
 var errorKinds = map[string]error{
 	"declined": errDeclined, "conflict": tm.ErrLockConflict, "mismatch": tm.ErrMismatch,
 	"unknown": tm.ErrOutcomeUnknown, "heuristic": tm.ErrHeuristic, "cannot-validate": tm.ErrCannotValidate,
+	"key-reused": qiao.ErrKeyReused, "in-transaction": saga.ErrInTransaction, "no-receipt": carry.ErrNoReceipt,
 }
 
 // remoteError is an error that occurred in a service. It matches the errorKinds that the original matches.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -47,12 +49,16 @@ func balance(t *testing.T, transport, first, second string) string {
 type proxyFault int
 
 const (
-	repeatRequest proxyFault = iota // discards the reply, and sends the request again
+	noFault       proxyFault = iota
+	repeatRequest            // discards the reply, and sends the request again
 	dropXID
+	hideTransaction // drops Qiao's headers too, so that the callee acts like a service without the middleware
 )
 
+func always(fault proxyFault) func() proxyFault { return func() proxyFault { return fault } }
+
 // startFaultyProxy returns the URL of a proxy in front of the replica at target.
-func startFaultyProxy(t *testing.T, transport, target string, fault proxyFault) string {
+func startFaultyProxy(t *testing.T, transport, target string, fault func() proxyFault) string {
 	if transport == overDubbo {
 		return urlOf(transport, serveTCP(t, testenv.NamespaceAddress, func(conn net.Conn) { proxyDubbo(conn, target, fault) }))
 	}
@@ -70,16 +76,18 @@ func startFaultyProxy(t *testing.T, transport, target string, fault proxyFault) 
 	return urlOf(transport, listener.Addr().String())
 }
 
-func withFault(forward http.Handler, fault proxyFault) http.HandlerFunc {
+func withFault(forward http.Handler, currentFault func() proxyFault) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		switch {
+		switch fault := currentFault(); {
+		case fault == hideTransaction:
+			maps.DeleteFunc(r.Header, func(name string, _ []string) bool { return carry.IsKey(name) })
 		case fault == dropXID:
 			for name := range r.Header {
 				if strings.Contains(name, "_") { // as nginx does by default
 					r.Header.Del(name)
 				}
 			}
-		case r.Header.Get(xid.Key) != "":
+		case fault == repeatRequest && r.Header.Get(xid.Key) != "":
 			body, err := io.ReadAll(r.Body)
 			if err != nil {
 				panic(http.ErrAbortHandler)
@@ -93,7 +101,7 @@ func withFault(forward http.Handler, fault proxyFault) http.HandlerFunc {
 }
 
 // proxyDubbo forwards the frames of one connection of the protocol dubbo.
-func proxyDubbo(consumer net.Conn, target string, fault proxyFault) {
+func proxyDubbo(consumer net.Conn, target string, currentFault func() proxyFault) {
 	// Wait for a provider that is restarting. If its connections are closed at once, dubbo-go opens thousands more.
 	var provider net.Conn
 	err := eventually(func() (err error) {
@@ -115,10 +123,14 @@ func proxyDubbo(consumer net.Conn, target string, fault proxyFault) {
 		})
 	}()
 	forEachDubboFrame(consumer, func(id uint64, frame []byte) (int, error) {
-		switch {
+		switch fault := currentFault(); {
+		case fault == hideTransaction:
+			for _, key := range []string{xid.Key, xid.KeyBranchType, carry.KeyCall} {
+				frame = bytes.ReplaceAll(frame, []byte(key), []byte("X"+key[1:]))
+			}
 		case fault == dropXID:
 			frame = bytes.ReplaceAll(frame, []byte("_XID"), []byte("_OFF")) // renaming keeps the frame's length
-		case bytes.Contains(frame, []byte(xid.Key)):
+		case fault == repeatRequest && bytes.Contains(frame, []byte(xid.Key)):
 			toRepeat.Store(id, frame)
 		}
 		return provider.Write(frame)

@@ -62,6 +62,15 @@ func (r *request) callOnce(url string, h handler) (runs int64, err error) {
 	return started.Load(), err
 }
 
+// callForged is like callOnce, for a stranger who sets the transaction's headers by hand.
+func (r *request) callForged(x, branchType string, h handler) (runs int64, err error) {
+	err = r.block(command{Op: opForge, XID: x, BranchType: branchType}, func(*session) (err error) {
+		runs, err = r.callOnce(r.system.replicaURL(0), h)
+		return err
+	})
+	return runs, err
+}
+
 // callOverLimit makes a call that the callee's rate limit rejects.
 func (r *request) callOverLimit() error {
 	return r.do(command{Op: opCall, URL: r.system.anyReplica(), ID: overLimit})
@@ -85,6 +94,11 @@ func (r *request) callAt(url string, h handler) error {
 }
 
 func (r *request) call(h handler) error { return r.callAt(r.system.anyReplica(), h) }
+
+// calling returns a handler for the caller, such as a try or a task, that runs h in the callee.
+func (s *system) calling(h handler) handler {
+	return func(caller *session) error { return (&request{session: caller, system: s}).call(h) }
+}
 
 func (r *request) write(statement string, args ...any) error {
 	return r.call(r.system.writing(executing(statement, args...)))

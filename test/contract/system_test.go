@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -58,16 +57,16 @@ type system struct {
 	observer *tm.Manager
 
 	// These URLs lead to the callee: to any replica, and through the faulty proxies.
-	balanced, repeating, droppingXID string
+	balanced, repeating, droppingXID, hiding, sometimesHiding string
 
 	rejecting atomic.Bool  // the callee is over its rate limit
+	hidden    atomic.Bool  // the proxy at sometimesHiding hides the transaction
 	restarts  atomic.Int64 // counts the rolling restarts
 	lastRow   atomic.Int64
 	shop      *shop
 }
 
 func startSystem(t *testing.T, c combination) *system {
-	require.NoError(t, os.RemoveAll(logDirectory(t)))
 	s := &system{combination: c, t: t, director: startDirector(t)}
 	s.createDatabases()
 	s.startCoordinator()
@@ -154,8 +153,15 @@ func (s *system) startServices() {
 	}
 	first := s.replicas[0].config.Address
 	s.balanced = balance(s.t, s.transport, first, s.replicas[1].config.Address)
-	s.repeating = startFaultyProxy(s.t, s.transport, first, repeatRequest)
-	s.droppingXID = startFaultyProxy(s.t, s.transport, first, dropXID)
+	s.repeating = startFaultyProxy(s.t, s.transport, first, always(repeatRequest))
+	s.droppingXID = startFaultyProxy(s.t, s.transport, first, always(dropXID))
+	s.hiding = startFaultyProxy(s.t, s.transport, first, always(hideTransaction))
+	s.sometimesHiding = startFaultyProxy(s.t, s.transport, first, func() proxyFault {
+		if s.hidden.Load() {
+			return hideTransaction
+		}
+		return noFault
+	})
 }
 
 // anyReplica returns the URL that leads to all replicas. dubbo-go never again calls a provider that has shut down, until

@@ -158,6 +158,7 @@ class Interpreter {
                 case "global" -> global(command.timeoutMillis());
                 case "local" -> transactions.local(this::block);
                 case "read-only" -> transactions.readOnly(this::block);
+                case "ignore-cancel" -> block();
                 case "lose-context" -> CompletableFuture.runAsync(this::block, work -> new Thread(work).start()).join();
                 default -> throw new IllegalArgumentException("Java has no operation " + command.op());
             }
