@@ -5,7 +5,9 @@ import (
 	"database/sql"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -104,5 +106,33 @@ func TestAnActionOnFreeRowsNeedsNoUndoLog(t *testing.T) {
 		require.NoError(t, w.runToEnd(t, w.try(w.action(true, add(row, 1), add(row, 10), nothing)))(t.Context(), w.db))
 		require.NoError(t, w.runToEnd(t, w.try(w.action(false, w.remote(add(row, 100)), nothing, nothing)))(t.Context(), w.db))
 		assert.Equal(t, 111, w.balance(t, row))
+	})
+}
+
+// Two transactions hold different rows of one table, and their cancels call a procedure that writes to that table.
+func TestCancelsWithProceduresDoNotWaitForEachOther(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		create := map[string]string{"mysql": "CREATE PROCEDURE refund() %s", "pgx": "CREATE PROCEDURE refund() LANGUAGE sql AS '%s'"}[driver]
+		if create == "" {
+			return // SQLite has no procedures.
+		}
+		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn})
+		refunds := w.newRow(t)
+		w.setUp(t, fmt.Sprintf(create, fmt.Sprintf("UPDATE account SET n = n + 1 WHERE id = %d", refunds)))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		var tried, ended sync.WaitGroup
+		tried.Add(2)
+		awaitOther := func(context.Context, outbox.Execer) error {
+			tried.Done()
+			tried.Wait()
+			return nil
+		}
+		for range 2 {
+			order := w.runToEnd(t, add(w.newRow(t), 1), w.try(w.action(true, nothing, nothing, statement("CALL refund()"))), awaitOther, decline)
+			ended.Go(func() { assert.Equal(t, errDeclined, order(ctx, w.db)) })
+		}
+		ended.Wait()
+		assert.Equal(t, 2, w.balance(t, refunds))
 	})
 }

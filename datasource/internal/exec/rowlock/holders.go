@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -19,8 +21,11 @@ import (
 // AwaitHolders precedes a write whose rows AT cannot find, such as a CALL in a saga step. It waits for the other global
 // transactions that have changed any of the write's tables so far, because the write could block their rollbacks. It does not
 // wait for transactions that come later, or it would starve on a busy table.
+//
+// If the owner has changed rows too, the others may be waiting for it in the same way. So it waits only for those that
+// began to change rows before it did.
 func (l *Locker) AwaitHolders(ctx context.Context, text string) error {
-	records, err := l.recordsOfOthers(ctx)
+	records, err := l.readRecords(ctx, l.source.UndoLog.Others)
 	if err != nil || len(records) == 0 {
 		return err
 	}
@@ -38,6 +43,16 @@ func (l *Locker) AwaitHolders(ctx context.Context, text string) error {
 			}
 		}
 	}
+	if len(heldTables) == 0 {
+		return nil
+	}
+	own, err := l.readRecords(ctx, l.source.UndoLog.All)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(heldTables, func(holder string, _ []string) bool {
+		return firstBranch(records, holder) > firstBranch(own, l.Owner(ctx))
+	})
 
 	poller := sidepool.Poller{
 		For:      "global locks",
@@ -46,6 +61,17 @@ func (l *Locker) AwaitHolders(ctx context.Context, text string) error {
 		Retry:    func(err error) bool { return errors.Is(err, rm.ErrLockConflict) },
 	}
 	return poller.Do(ctx, func(time.Duration) error { return l.checkHolders(ctx, heldTables) })
+}
+
+// firstBranch returns the lowest branch id among the records of a transaction, or the highest possible id if it has none.
+func firstBranch(records []*undolog.Stored, xid string) int64 {
+	first := int64(math.MaxInt64)
+	for _, record := range records {
+		if record.XID == xid {
+			first = min(first, record.BranchID)
+		}
+	}
+	return first
 }
 
 // checkHolders returns a lock conflict if one of the transactions in heldTables may still roll back.
@@ -64,7 +90,7 @@ func (l *Locker) checkHolders(ctx context.Context, heldTables map[string][]strin
 	if checker != nil && !l.Offline() && checker.CheckTables(ctx, l.Owner(ctx), l.source.ResourceID, tables) == nil {
 		return nil
 	}
-	records, err := l.recordsOfOthers(ctx)
+	records, err := l.readRecords(ctx, l.source.UndoLog.Others)
 	i := slices.IndexFunc(records, func(r *undolog.Stored) bool { return heldTables[r.XID] != nil })
 	if i < 0 {
 		return err
@@ -74,11 +100,14 @@ func (l *Locker) checkHolders(ctx context.Context, heldTables map[string][]strin
 		"this statement changes them too; if it does not, pass a context of datasource.WithoutGlobalLocks"}
 }
 
-// recordsOfOthers returns the undo records of all transactions except the owner, as far as it can read them. It prefers a side
+// recordQuery is a method of undolog.Log that reads the records of a transaction, or those of all others.
+type recordQuery func(ctx context.Context, s dialect.Session, xid string) (records []*undolog.Stored, complete bool, err error)
+
+// readRecords runs query for the owner, and returns the undo records as far as it can read them. It prefers a side
 // connection, because the application's may be in a transaction whose snapshot the read would start.
-func (l *Locker) recordsOfOthers(ctx context.Context) (records []*undolog.Stored, err error) {
+func (l *Locker) readRecords(ctx context.Context, query recordQuery) (records []*undolog.Stored, err error) {
 	read := func(s dialect.Session) (err error) {
-		records, _, err = l.source.UndoLog.Others(ctx, s, l.Owner(ctx))
+		records, _, err = query(ctx, s, l.Owner(ctx))
 		return err
 	}
 	if l.session.Caps.RowLocks {
