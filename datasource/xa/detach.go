@@ -51,7 +51,7 @@ func (c *conn) reattach(ctx context.Context) error {
 		refs := c.refs.Load()
 		switch {
 		case c.replaceable && !c.closed && refs != 1:
-			if err := c.replaceSession(ctx); err != nil {
+			if err := c.replaceSession(ctx); err != nil && c.refs.Load() != 1 { // The attempt may have freed its own session.
 				return err
 			}
 		case c.closed || refs < 0 || waited > heldWait:

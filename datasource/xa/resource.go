@@ -48,6 +48,8 @@ type Resource struct {
 	// idle counts against the budget the sessions that the registry keeps for reuse
 	// after their phase two.
 	idle *connbudget.Tracker
+	// connectionLimit is the number of connections that the server allows. It is 0 until isCrowded needs it.
+	connectionLimit atomic.Int32
 	// failoverWatcher watches the database for failovers.
 	failoverWatcher *failover.Watcher
 	closed          atomic.Bool
@@ -235,9 +237,22 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(&conn{res: c.res, session: s}, s.inner), nil
 }
 
-// openSession reuses a session that has outlived its connection and its branch, if there is one. Otherwise it opens a
-// new session.
+// openSession returns a session for a connection. If sessions are scarce, it takes them from open branches (crowd.go).
 func (r *Resource) openSession(ctx context.Context) (*session, error) {
+	if r.branches.idleCount() == 0 && r.isCrowded(ctx) {
+		r.freeSession()
+	}
+	for {
+		s, err := r.reuseOrConnect(ctx)
+		if !sqlerr.TooManyConnections(err) || !r.freeSession() {
+			return s, err
+		}
+	}
+}
+
+// reuseOrConnect reuses a session that has outlived its connection and its branch, if there is one. Otherwise it opens a
+// new session.
+func (r *Resource) reuseOrConnect(ctx context.Context) (*session, error) {
 	for s := r.branches.takeIdle(); s != nil; s = r.branches.takeIdle() {
 		s.closeStale()
 		s.mu.Lock()
@@ -314,6 +329,9 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 	for range borrowAttempts {
 		var c *sql.Conn
 		c, err = r.pool.Conn(ctx)
+		if sqlerr.TooManyConnections(err) { // Make room for the next attempt.
+			r.branches.closeIdle()
+		}
 		if err != nil {
 			return fmt.Errorf("connect to the database: %w", err)
 		}
