@@ -188,7 +188,9 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 		return nil, err
 	}
 
-	slices.SortFunc(page.Items, func(a, b operator.Transaction) int { return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.XID, b.XID)) })
+	slices.SortFunc(page.Items, func(a, b operator.Transaction) int {
+		return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.XID, b.XID))
+	})
 	report := &bulkReport{Items: []bulkItem{}, More: page.Next != "" || len(page.Items) > limit}
 	for _, t := range page.Items[:min(limit, len(page.Items))] {
 		report.Items = append(report.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
