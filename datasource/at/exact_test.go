@@ -61,6 +61,21 @@ func TestNumbersInDocumentsAreRestored(t *testing.T) {
 	})
 }
 
+// Ordinary SQL puts dates and DECIMALs into documents, so AT accepts such rows. A rollback restores their text.
+func TestDocumentsWithSQLTypesKeepTheirText(t *testing.T) {
+	onMySQL(t, settings{}, []string{
+		"CREATE TABLE t (id INT PRIMARY KEY, js JSON)", "INSERT INTO t VALUES (1, JSON_OBJECT('at', NOW(), 'due', CURDATE(), 'price', 9.99))",
+	}, func(t *testing.T, e *env) {
+		before := e.dump("SELECT js FROM t")
+		for _, statement := range []string{"UPDATE t SET js = JSON_SET(js, '$.paid', NOW())", "DELETE FROM t"} {
+			ctx, x := e.global()
+			e.exec(ctx, statement)
+			e.tc.rollback(x)
+			assert.Equal(t, before, e.dump("SELECT js FROM t"), statement)
+		}
+	})
+}
+
 // Tables that were filled without MySQL's strict mode may have invalid ENUM values, which a strict session cannot
 // write.
 func TestInvalidValuesAreRestored(t *testing.T) {
