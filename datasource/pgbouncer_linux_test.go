@@ -161,3 +161,48 @@ func TestAWritingDefaultHidesNoForeignKeyFromTheOnlySession(t *testing.T) {
 	end(false)
 	assert.Equal(t, 1, admin.number("SELECT COUNT(*) FROM late"))
 }
+
+func TestAYoungTriggerThatWritesItsOwnTableOnTheOnlySession(t *testing.T) {
+	server := testenv.PostgreSQL(t)
+	admin := withStock(t, "pgx", server, "CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)",
+		"CREATE FUNCTION take() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE stock SET n = n - 1 WHERE id = 2; RETURN NULL; END'")
+	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	for event, statement := range map[string]string{"INSERT": "INSERT INTO stock VALUES (3, 1)", "UPDATE": takeHot} {
+		ctx, end := s.begin()
+		require.NoError(t, s.autocommit(takeHot)(ctx))
+		tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		require.NoError(t, err)
+		require.NoError(t, tx.QueryRow(hotStock).Scan(new(int)))
+		admin.exec(t.Context(), "CREATE TRIGGER taken AFTER "+event+" ON stock FOR EACH ROW WHEN (NEW.id <> 2) EXECUTE FUNCTION take()")
+		_, err = tx.Exec(statement)
+		assert.ErrorIs(t, err, datasource.ErrRowsMoved, event)
+		assert.Error(t, tx.Commit())
+		admin.exec(t.Context(), "DROP TRIGGER taken ON stock")
+		end(false)
+		require.Equal(t, 200, admin.number("SELECT SUM(n) FROM stock"), event)
+	}
+}
+
+// The server counts some rows of these statements more than once, which must not be mistaken for a new trigger's writes.
+func TestOrdinaryWritesInASnapshotOfTheOnlySession(t *testing.T) {
+	server := testenv.PostgreSQL(t)
+	admin := withStock(t, "pgx", server,
+		"CREATE TABLE route (id INT PRIMARY KEY, origin INT REFERENCES stock ON DELETE SET NULL, target INT REFERENCES stock ON DELETE SET NULL)",
+		"INSERT INTO route VALUES (1, 2, 2)",
+		"CREATE TABLE part (id INT, bin INT, n INT, PRIMARY KEY (id, bin)) PARTITION BY LIST (bin)",
+		"CREATE TABLE first PARTITION OF part FOR VALUES IN (1)", "CREATE TABLE rest PARTITION OF part DEFAULT",
+		"CREATE TABLE label (id INT PRIMARY KEY, n INT, twice INT)", "CREATE TABLE note (n INT)",
+		"CREATE FUNCTION derive() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.twice := NEW.n * 2; RETURN NEW; END'",
+		"CREATE TRIGGER derived BEFORE INSERT OR UPDATE ON label FOR EACH ROW EXECUTE FUNCTION derive()")
+	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	ctx, end := s.begin()
+	require.NoError(t, s.explicit(&sql.TxOptions{Isolation: sql.LevelRepeatableRead}, hotStock,
+		"UPDATE stock SET n = n", "INSERT INTO stock VALUES (1, 5), (3, 5) ON CONFLICT (id) DO UPDATE SET n = 6",
+		"INSERT INTO stock VALUES (1, 5), (4, 5) ON CONFLICT DO NOTHING", "DELETE FROM stock WHERE id = 2",
+		"WITH gone AS (DELETE FROM stock WHERE id = 4 RETURNING n) INSERT INTO stock SELECT 5, n FROM gone",
+		"INSERT INTO part VALUES (1, 1), (2, 2)", "UPDATE part SET n = 3", "DELETE FROM part",
+		"INSERT INTO label (id, n) VALUES (1, 1)", "UPDATE label SET n = 2", "DELETE FROM label", "INSERT INTO note VALUES (1), (1)")(ctx))
+	end(false)
+	assert.Equal(t, 200, admin.number("SELECT SUM(n) FROM stock"))
+	assert.Equal(t, 4, admin.number("SELECT origin + target FROM route"))
+}

@@ -233,7 +233,14 @@ type TableWriteCounter interface {
 	// WrittenTables returns the counts of written rows for each table that the transaction has opened for writing. The
 	// counts may include the session's earlier transactions.
 	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]Writes, error)
+	// WrittenVersions returns the counts for one table, with its partitions, whether or not the transaction has opened it.
+	// They include rolled-back writes, and may include the session's earlier transactions.
+	WrittenVersions(ctx context.Context, s Session, table *schema.Table) (VersionCounts, error)
 }
+
+// VersionCounts counts the row versions that writes have added and removed. An UPDATE does both, even if it moves the row to
+// another partition.
+type VersionCounts struct{ Added, Removed int }
 
 // WrittenTable holds the full name of a table, and of the root of its partition tree. For a table that is not a
 // partition, both names are the same.

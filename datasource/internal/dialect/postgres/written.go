@@ -3,6 +3,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"strconv"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -47,4 +48,19 @@ func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[diale
 		written[table] = dialect.Writes{Rows: int(total), Inserted: int(inserted)}
 	}
 	return written, nil
+}
+
+const writtenVersionsQuery = `SELECT sum(pg_stat_get_xact_tuples_inserted(id) + pg_stat_get_xact_tuples_updated(id))::text,
+	sum(pg_stat_get_xact_tuples_deleted(id) + pg_stat_get_xact_tuples_updated(id))::text
+	FROM (SELECT $1::text::oid UNION SELECT relid::oid FROM pg_partition_tree($1::text::oid::regclass)) AS tree (id)`
+
+// WrittenVersions implements dialect.TableWriteCounter.
+func (*Dialect) WrittenVersions(ctx context.Context, s dialect.Session, table *schema.Table) (dialect.VersionCounts, error) {
+	rows, err := s.Query(ctx, writtenVersionsQuery, strconv.FormatUint(uint64(table.OID), 10))
+	if err != nil {
+		return dialect.VersionCounts{}, err
+	}
+	added, addedErr := dialect.Int(rows[0][0])
+	removed, removedErr := dialect.Int(rows[0][1])
+	return dialect.VersionCounts{Added: int(added), Removed: int(removed)}, cmp.Or(addedErr, removedErr)
 }

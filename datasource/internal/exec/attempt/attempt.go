@@ -34,6 +34,8 @@ type Attempt struct {
 	session *session.Session
 	journal *journal.Journal
 	schema  *schemacheck.Checker
+	// firstChange is the number of changes that the journal had when the attempt began.
+	firstChange int
 	// tables lists the tables that the attempt has looked up.
 	tables []plan.Name
 	// inlineTables and inlineCheckedTables are the initial storage of tables and Unseen.Tables. They save allocations,
@@ -65,7 +67,7 @@ type Progress struct {
 
 // New returns a new attempt in the local transaction with the given session, journal and schema checker.
 func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attempt {
-	a := &Attempt{session: s, journal: j, schema: c}
+	a := &Attempt{session: s, journal: j, schema: c, firstChange: len(j.Changes())}
 	a.tables = a.inlineTables[:0]
 	a.Unseen.Tables = a.inlineCheckedTables[:0]
 	return a
@@ -81,6 +83,13 @@ func (a *Attempt) Lookup(ctx context.Context, path string, name plan.Name) (*sch
 // assigned columns, and is nil if rows are deleted.
 func (a *Attempt) Verify(table *schema.Table, updated []string) {
 	a.schema.Verify(&a.Unseen, table, updated)
+}
+
+// CheckUnseen fails if a trigger or foreign key that the cached schema lacks has changed rows. Call it when the attempt's
+// changes have been recorded.
+func (a *Attempt) CheckUnseen(ctx context.Context) error {
+	changes := a.journal.Changes()
+	return a.Unseen.Check(ctx, a.session, changes[min(a.firstChange, len(changes)):])
 }
 
 // VerifyForRead checks that the table's cached schema is current, before a query

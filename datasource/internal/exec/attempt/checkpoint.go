@@ -44,7 +44,10 @@ func (a *Attempt) Here() Checkpoint {
 func (c *Checkpoint) Rewind(ctx context.Context) error {
 	return c.rewind(func() error {
 		_, err := c.attempt.session.Exec(ctx, "ROLLBACK TO SAVEPOINT "+c.savepoint)
-		return err
+		if err != nil || c.changed {
+			return err
+		}
+		return c.attempt.Unseen.Recount(ctx, c.attempt.session)
 	})
 }
 

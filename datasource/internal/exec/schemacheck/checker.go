@@ -95,7 +95,7 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 		if sideFailed && (need == meta.NeedReferences || !c.tx.Scope().LocksOnly) {
 			// The side connection has failed, so watch for the effects of a migration instead. That covers this
 			// statement only.
-			return unseen.arm(ctx, c.session, need)
+			return unseen.arm(ctx, c.session, table, need)
 		}
 		if !probe.AdmitsDDL {
 			// The table lock blocks DDL, so later statements and other transactions can rely on this check.

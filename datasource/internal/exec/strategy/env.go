@@ -38,6 +38,8 @@ type Attempt interface {
 	Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error)
 	Verify(table *schema.Table, updated []string)
 	VerifyForRead(ctx context.Context, table *schema.Table, query string) error
+	// CheckUnseen fails if the statement has changed rows that the cached schema does not account for.
+	CheckUnseen(ctx context.Context) error
 	// Mark sets a savepoint, and Here notes the current state without one. Rerun
 	// asks the retry policy whether the strategy may run again, and returns nil if
 	// so.

@@ -195,7 +195,7 @@ func (g *Segment) Run(ctx context.Context) ([]session.Result, error) {
 // Finish checks for writes by unknown triggers or foreign keys, and releases the segment's savepoint. Call it after Run
 // has succeeded and its results have been accepted.
 func (g *Segment) Finish(ctx context.Context) error {
-	if err := g.Unseen.Check(ctx, g.Session); err != nil {
+	if err := g.CheckUnseen(ctx); err != nil {
 		return err
 	}
 	if g.Savepoint == nil {

@@ -192,11 +192,7 @@ func (s *Step) Run(ctx context.Context) (session.Result, error) {
 	if !s.ChangesRows() || s.LocksOnly {
 		return s.runStrategy(ctx)
 	}
-	result, err := withTriggerChecks(ctx, s)
-	if err != nil {
-		return result, err
-	}
-	return result, s.Unseen.Check(ctx, s.Session)
+	return withTriggerChecks(ctx, s)
 }
 
 // runStrategy first tries to run the statement in a single round trip. Otherwise it calls the function that implements

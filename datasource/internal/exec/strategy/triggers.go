@@ -47,6 +47,9 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 		return result, err
 	}
 
+	if err := s.CheckUnseen(ctx); err != nil { // This comes before the trial, whose writes the server counts too.
+		return result, err
+	}
 	err = checkUndoPossible(ctx, s)
 	if checkpoint == nil {
 		return result, err
