@@ -360,7 +360,8 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	}
 	return &strictConnector{
 		Connector: connector, dialect: dialect, localTables: localTables,
-		refuses: cfg.Strict == StrictRefuse, log: cmp.Or(cfg.Log, slog.Default()),
+		functions: newStoredFunctions(dialect, inner, cfg.TrustedTriggers),
+		refuses:   cfg.Strict == StrictRefuse, log: cmp.Or(cfg.Log, slog.Default()),
 	}, nil
 }
 

@@ -34,6 +34,9 @@ const versionWritesPerDDL = 2
 // and the result adds the DDL of the text. datasource/pgx calls it too.
 func (s *strictConnector) NoteDDL(query string, earlier migration.DDL) migration.DDL {
 	found := migration.Classify(s.dialect, query, earlier)
+	if found.Has(migration.Lasting) {
+		s.functions.forget()
+	}
 	if found == 0 || txstack.Inside() {
 		return earlier
 	}

@@ -14,10 +14,12 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/internal/migration"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -64,6 +66,7 @@ type strictConnector struct {
 	driver.Connector
 	dialect     Dialect
 	localTables tableSet
+	functions   *storedFunctions
 	refuses     bool
 	log         *slog.Logger
 	warnedSites sync.Map // warnedSites is the set of call sites that have been warned about.
@@ -82,13 +85,49 @@ func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 // CheckWrite logs or refuses a local write that the calling goroutine is about to
-// make. datasource/pgx calls it too.
+// make on conn, directly or through a stored function. datasource/pgx calls it too.
 //
 // A write is accepted if its context is explicit (see hasExplicitScope), if it is
 // Qiao's own bookkeeping, if all its tables are in Config.LocalTables, or if a
 // migration makes it.
-func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
-	if hasExplicitScope(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
+func (s *strictConnector) CheckWrite(ctx context.Context, conn meta.Queryer, query string) error {
+	if hasExplicitScope(ctx) || sqlctx.IsBookkeeping(ctx) {
+		return nil
+	}
+	if err := s.checkKeywords(ctx, query); err != nil {
+		return err
+	}
+	return s.checkCalls(ctx, conn, query)
+}
+
+// checkCalls implements CheckWrite for the stored functions that a text calls.
+func (s *strictConnector) checkCalls(ctx context.Context, conn meta.Queryer, query string) error {
+	writer, err := s.functions.writerIn(ctx, conn, query, s.localTables)
+	if writer == "" && err == nil {
+		return nil
+	}
+	stack := sqlCallers()
+	if inMigration(stack) || s.admitsAsMigration(query, nil, false /* allKnown */) {
+		return nil
+	}
+	if err != nil {
+		return s.lookupFailed(ctx, err)
+	}
+	return s.report(ctx, ErrLocalWrite, stack, "the function "+writer+" may change rows; "+strictRemedy)
+}
+
+// lookupFailed handles an error of storedFunctions. StrictRefuse returns it, and StrictLog only logs it.
+func (s *strictConnector) lookupFailed(ctx context.Context, err error) error {
+	if s.refuses {
+		return err
+	}
+	s.log.WarnContext(ctx, "strict mode cannot check a statement", "error", err)
+	return nil
+}
+
+// checkKeywords implements CheckWrite for the writes that a text makes directly.
+func (s *strictConnector) checkKeywords(ctx context.Context, query string) error {
+	if !sqlparse.Writes(s.dialect, query) {
 		return nil
 	}
 	tables, allTablesKnown := sqlparse.WrittenTables(s.dialect, query)
@@ -155,14 +194,14 @@ func (c *strictConn) joinGlobalTx(ctx context.Context) {
 // check applies strict mode to a statement that is about to run. An error means that the statement must not run.
 func (c *strictConn) check(ctx context.Context, query string) (err error) {
 	c.joinGlobalTx(ctx)
-	if err := c.connector.CheckActionWrite(ctx, c.tx.action.Unfenced(ctx), query); err != nil {
+	if err := c.connector.CheckActionWrite(ctx, (*connCatalog)(c), c.tx.action.Unfenced(ctx), query); err != nil {
 		return err
 	}
 	switch {
 	case c.tx.global || wrap.XID(ctx) != "":
 		err = c.connector.CheckGlobalWrite(ctx, query)
 	case !c.tx.allowsLocal && !c.tx.ddl.Has(migration.OneTime):
-		err = c.connector.CheckWrite(ctx, query)
+		err = c.connector.CheckWrite(ctx, (*connCatalog)(c), query)
 	}
 	if err != nil {
 		return err
@@ -173,6 +212,9 @@ func (c *strictConn) check(ctx context.Context, query string) (err error) {
 
 // noteResult must be called after a statement has ended with err. Only DDL that has succeeded indicates a migration.
 func (c *strictConn) noteResult(ctx context.Context, query string, err error) {
+	if err != nil && sqlerr.NoFunction(err) { // The cache takes a missing function for a built-in one, but a migration may create it.
+		c.connector.functions.forget()
+	}
 	if err != nil || c.tx.global || wrap.XID(ctx) != "" {
 		return
 	}

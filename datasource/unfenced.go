@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
@@ -19,12 +20,24 @@ var ErrUnfencedWrite = errors.New("an action writes without the fence")
 const unfencedRemedy = "register the action with fence.Setup, and write through the tx that its functions get; " +
 	"or use a context from datasource.AllowLocal if the write does no harm when it is repeated or its try has failed"
 
-// CheckActionWrite logs or refuses a write that action a makes without a fence. a may be nil. datasource/pgx calls it too.
-func (s *strictConnector) CheckActionWrite(ctx context.Context, a *sqlctx.Action, query string) error {
-	if a == nil || !s.mayWrite(query) {
+// CheckActionWrite logs or refuses a write that action a makes on conn without a fence. a may be nil.
+// datasource/pgx calls it too.
+func (s *strictConnector) CheckActionWrite(ctx context.Context, conn meta.Queryer, a *sqlctx.Action, query string) error {
+	if a == nil {
 		return nil
 	}
-	err := s.report(ctx, ErrUnfencedWrite, sqlCallers(), errdoc.UnfencedWrite.Text(unfencedRemedy))
+	remedy := unfencedRemedy
+	if !s.mayWrite(query) {
+		writer, err := s.functions.writerIn(ctx, conn, query, nil /* exempt */)
+		if err != nil {
+			return s.lookupFailed(ctx, err)
+		}
+		if writer == "" {
+			return nil
+		}
+		remedy = "the function " + writer + " may change rows; " + remedy
+	}
+	err := s.report(ctx, ErrUnfencedWrite, sqlCallers(), errdoc.UnfencedWrite.Text(remedy))
 	if err == nil {
 		return nil
 	}

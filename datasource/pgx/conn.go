@@ -105,12 +105,12 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 		return scope, err
 	}
 	if unfenced != nil {
-		if err := co.pool.strict.CheckActionWrite(ctx, unfenced, sql); err != nil {
+		if err := co.pool.strict.CheckActionWrite(ctx, co, unfenced, sql); err != nil {
 			return scope, err
 		}
 	}
 	if checksLocalWrites {
-		if err := co.pool.strict.CheckWrite(ctx, sql); err != nil {
+		if err := co.pool.strict.CheckWrite(ctx, co, sql); err != nil {
 			return scope, err
 		}
 		if c.tx == nil {

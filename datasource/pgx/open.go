@@ -30,6 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/migration"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -155,8 +156,8 @@ func (c connector) ShareSource(s *exec.Source) {
 
 // writeChecker is implemented by the connector of a data source that has Config.Strict enabled.
 type writeChecker interface {
-	CheckWrite(ctx context.Context, query string) error
+	CheckWrite(ctx context.Context, conn meta.Queryer, query string) error
 	NoteDDL(query string, earlier migration.DDL) migration.DDL
-	CheckActionWrite(ctx context.Context, a *sqlctx.Action, query string) error
+	CheckActionWrite(ctx context.Context, conn meta.Queryer, a *sqlctx.Action, query string) error
 	CheckGlobalWrite(ctx context.Context, query string) error
 }

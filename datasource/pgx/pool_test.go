@@ -327,6 +327,17 @@ func TestAnActionCannotWriteWithoutTheFence(t *testing.T) {
 	assert.Equal(t, before, s.items())
 }
 
+func TestStrictRefusesFunctionsThatWrite(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil)
+	s.ok(s.plain.Exec(t.Context(), `CREATE FUNCTION clear() RETURNS void LANGUAGE sql AS 'DELETE FROM item';
+		CREATE FUNCTION items() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM item'`))
+	before := s.items()
+	assert.ErrorIs(t, errOf(s.pool.Exec(t.Context(), "SELECT clear()")), datasource.ErrLocalWrite)
+	s.ok(s.pool.Exec(t.Context(), "SELECT items(), to_char(now(), 'YYYY')"))
+	assert.Equal(t, before, s.items())
+	s.ok(s.pool.Exec(datasource.AllowLocal(t.Context()), "SELECT clear()"))
+}
+
 func TestRefusalAbortsBatch(t *testing.T) {
 	s := newShop(t, datasource.Config{}, nil)
 	before := s.items()

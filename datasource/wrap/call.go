@@ -197,3 +197,28 @@ func ScanAll(rows *sql.Rows) ([][]any, error) {
 	}
 	return all, rows.Err()
 }
+
+// QueryAll runs a query on c, and returns all its rows. It prepares the query if the driver cannot run it directly.
+func QueryAll(ctx context.Context, c driver.Conn, text string, values []any) ([][]any, error) {
+	args, err := Bind(c, values)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := QueryText(ctx, c, text, args)
+	if !errors.Is(err, driver.ErrSkip) {
+		if err != nil {
+			return nil, err
+		}
+		return ReadAll(rows)
+	}
+	stmt, err := Prepare(ctx, c, text)
+	if err != nil {
+		return nil, err
+	}
+	rows, err = QueryStmt(ctx, stmt, args)
+	if err != nil {
+		return nil, Also(err, stmt.Close())
+	}
+	all, err := ReadAll(rows)
+	return all, Also(err, stmt.Close())
+}

@@ -56,27 +56,7 @@ func (s *session) query(ctx context.Context, text string) ([][]any, error) { ret
 
 // Query runs an internal query with arguments, and returns all its rows. It implements meta.Queryer.
 func (s *session) Query(ctx context.Context, text string, values ...any) ([][]any, error) {
-	args, err := wrap.Bind(s.inner, values)
-	if err != nil {
-		return nil, err
-	}
-	rows, err := wrap.QueryText(ctx, s.inner, text, args)
-	if !errors.Is(err, driver.ErrSkip) {
-		if err != nil {
-			return nil, err
-		}
-		return wrap.ReadAll(rows)
-	}
-	stmt, err := wrap.Prepare(ctx, s.inner, text)
-	if err != nil {
-		return nil, err
-	}
-	rows, err = wrap.QueryStmt(ctx, stmt, args)
-	if err != nil {
-		return nil, wrap.Also(err, stmt.Close())
-	}
-	all, err := wrap.ReadAll(rows)
-	return all, wrap.Also(err, stmt.Close())
+	return wrap.QueryAll(ctx, s.inner, text, values)
 }
 
 // close ends the session at the database.

@@ -51,13 +51,20 @@ func New(parser sqlparse.Parser) (*Dialect, error) {
 	if parser == nil {
 		return nil, errors.New("this program lacks the parser of MySQL's statements: build it without the tag qiao_no_mysql_parser")
 	}
+	d := WithoutParser()
+	d.parser = parser
+	return d, nil
+}
+
+// WithoutParser returns a dialect that can read the catalogue, but must not be asked to parse statements.
+func WithoutParser() *Dialect {
 	return &Dialect{
-		Codec: dialect.Codec{Dialect: schema.MySQL}, parser: parser, tables: meta.New(schema.MySQL),
+		Codec: dialect.Codec{Dialect: schema.MySQL}, tables: meta.New(schema.MySQL),
 		caps: dialect.Capabilities{
 			RowLocks: true, ScanLocks: true, LateErrors: true, XA: true, MultiTableWrites: true, CountsChanged: true,
 			AutoIncrement: true, Pipelining: true, TextRounds: true, StatefulStatements: true, MaxKeys: 300,
 		},
-	}, nil
+	}
 }
 
 func (d *Dialect) Capabilities() dialect.Capabilities { return d.caps }
