@@ -4,19 +4,13 @@
 // previous values. AT also takes global locks, which keep other global transactions from changing those rows. A global
 // rollback restores the rows from the undo record.
 //
-// Most programs use AT through datasource.Open, where it is the default. Here, [Open] wraps a driver's connector,
-// [CreateUndoTable] creates the tables that the database needs, and [Explain] shows how AT would run a statement:
+// Programs use AT through package datasource, where it is the default:
 //
-//	connector, err := at.Open(ctx, inner, at.Config{
-//		Dialect: schema.MySQL, Coordinator: c.RM(), ResourceID: "jdbc:mysql://db.internal:3306/shop",
-//	})
-//	if err != nil {
-//		return err
-//	}
-//	db := sql.OpenDB(connector)
+//	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: dsn})
 //
-// Only package datasource refuses writes that have lost their transaction (client.StrictWrites), so prefer
-// datasource.Wrap to Open.
+// Here, [CreateUndoTable] creates the tables that the database needs, and [Explain] shows how AT would run a statement.
+// [Open] is the part of datasource.Wrap that implements AT. It lacks strict mode (client.StrictWrites), so wrap a
+// driver's connector with datasource.Wrap instead.
 //
 // AT refuses statements that it cannot undo. If another writer changes the rows outside of a global transaction, the
 // rollback stops with a [DirtyError] instead of overwriting that change. To prevent that, give such writers a context

@@ -8,7 +8,8 @@
 //
 //	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: dsn, Mode: datasource.XA})
 //
-// Here, [Open] wraps a driver's connector with the settings of a [Config], and [InDoubt] lists the prepared branches.
+// Here, [InDoubt] lists the prepared branches. [Open] is the part of datasource.Wrap that implements XA. It lacks strict
+// mode (client.StrictWrites), so wrap a driver's connector with datasource.Wrap instead.
 //
 // A branch hides its changes and holds its locks until the global transaction ends. Another branch of that transaction
 // that needs the same rows fails with [ErrSelfDeadlock]. So use a row in one function or handler only. See docs/xa.md.
