@@ -96,6 +96,7 @@
   reason: Its XIDs count up.
   where: [{coordinator: [Seata]}]
   fails: [guessed-xid]
+  sometimes: [guessed-xid]
   failure: the database has 100
 
 - case: &no-part a call that did not take part, with Seata's server or a Java caller, or if a Java service could have served it
