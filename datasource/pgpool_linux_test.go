@@ -77,7 +77,8 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 					assert.NoError(t, err, statement)
 				}
 				if mode == "XA" {
-					assert.Positive(t, s.number("SELECT COUNT(*) FROM pg_prepared_xacts"))
+					require.NoError(t, direct.QueryRow("SELECT n FROM item WHERE id = 1").Scan(&n))
+					assert.Equal(t, 10, n, "an XA branch hides its changes")
 				}
 				end(commit)
 				var rows string
