@@ -199,9 +199,14 @@ func TestAFailedTryCancelsTheActionsThatItCalled(t *testing.T) {
 }
 
 // serve returns a function that runs handle in an HTTP handler, and ignores the handler's error.
-func (s *shop) serve(handle step) step {
-	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		_ = handle(r.Context(), "seat")
+func (s *shop) serve(handle step) step { return s.serveFailingWith(http.StatusOK, handle) }
+
+// serveFailingWith is like serve, but the handler replies to an error with the given status.
+func (s *shop) serveFailingWith(status int, handle step) step {
+	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if handle(r.Context(), "seat") != nil {
+			w.WriteHeader(status)
+		}
 	}), qiaohttp.Config{}))
 	s.Cleanup(server.Close)
 	return func(ctx context.Context, _ string) error {
@@ -219,6 +224,37 @@ func TestAFailedTryOfAHandlerIsCancelled(t *testing.T) {
 		call := s.serve(register(s.open().RM(), "seat", decline))
 		require.NoError(s, s.open().TM().Run(s.Context(), tm.Options{}, func(ctx context.Context) error { return call(ctx, "") }))
 		s.expect("cancel seat")
+	})
+}
+
+func TestACallThatFailsWithItsTryLetsTheFallbackCommit(t *testing.T) {
+	forBothKinds(t, func(s *shop, register registerFunc) {
+		call := s.serveFailingWith(http.StatusPaymentRequired, register(s.open().RM(), "seat", decline))
+		c := s.open()
+		wallet := s.tccAction(c.RM(), "wallet", succeed)
+		require.NoError(s, c.TM().Run(s.Context(), tm.Options{}, func(ctx context.Context) error {
+			require.NoError(s, call(ctx, ""))
+			return wallet(ctx, "wallet")
+		}))
+		s.expect("confirm wallet", "cancel seat")
+	})
+}
+
+// Each call has its own branch, and the cancel of the first could void the payment of the second.
+func TestACallThatRepeatsAFailedTryRollsBack(t *testing.T) {
+	forBothKinds(t, func(s *shop, register registerFunc) {
+		var attempts atomic.Int32
+		call := s.serveFailingWith(http.StatusPaymentRequired, register(s.open().RM(), "seat", func(context.Context, string) error {
+			if attempts.Add(1) == 1 {
+				return errSoldOut
+			}
+			return nil
+		}))
+		err := s.open().TM().Run(s.Context(), tm.Options{}, func(ctx context.Context) error {
+			return errors.Join(call(ctx, ""), call(ctx, ""))
+		})
+		require.ErrorIs(s, err, tm.ErrMismatch)
+		s.expect("cancel seat", "cancel seat")
 	})
 }
 

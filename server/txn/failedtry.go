@@ -12,6 +12,20 @@ func IsFailedTry(b *storage.Branch) bool {
 	return (b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation) && ext.IsCancelOnly(b.ApplicationData)
 }
 
+// cancelsHarmlessly reports whether b is a failed try whose cancel cannot affect work that a commit keeps. Another branch of
+// the same action may be a repeat of the try, and an action without a fence may not tell the two apart.
+func cancelsHarmlessly(s *storage.State, b *storage.Branch) bool {
+	if !IsFailedTry(b) {
+		return false
+	}
+	for i := range s.Branches {
+		if other := &s.Branches[i]; other.ResourceID == b.ResourceID && hasWork(other) && !IsFailedTry(other) {
+			return false
+		}
+	}
+	return true
+}
+
 // Confirms reports whether phase two keeps the work of a branch.
 func Confirms(s *storage.State, b *storage.Branch) bool { return Commits(s) && !IsFailedTry(b) }
 

@@ -200,7 +200,7 @@ func compareReceipt(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mism
 				excused = append(excused, mark.Scope)
 			}
 		}
-		if !tally.exempt && hasWork(b) {
+		if !tally.exempt && hasWork(b) && !cancelsHarmlessly(s, b) {
 			if !tally.hasWork {
 				withWork.Add(mark.Scope)
 			}
