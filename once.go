@@ -82,8 +82,12 @@ func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceCon
 // case it returns the stored result. If another call with the key is running, in any replica, Run waits for its outcome.
 // After a rollback, the key is free again.
 //
-// So it is always safe to call Run again after an error, including [ErrOutcomeUnknown]. If the other call is still
-// undecided after the transaction's timeout, the error matches [ErrLockConflict].
+// So it is safe to call Run again after an error, including [ErrOutcomeUnknown]. If the other call is still undecided
+// after the transaction's timeout, the error matches [ErrLockConflict].
+//
+// Do not call again after [ErrHeuristic]. Under AT, the key of a transaction that the coordinator has lost fails with that
+// error until an operator has repaired it. Under XA, or if the store has lost only a part of the transaction, the key can
+// be free although work of a called service remains.
 //
 // The key is UTF-8 of 1 to [MaxOnceKey] bytes, and compares exactly. It also becomes the transaction's business key. The
 // result is stored as JSON, and every caller gets the decoded value. A result that would not come back equal rolls back.
@@ -107,6 +111,9 @@ func (o *Once[T]) RunWith(ctx context.Context, key, fingerprint string, fn func(
 	giveUp := time.Now().Add(cmp.Or(o.cfg.Options.Timeout, o.app.timeout))
 	for round := 0; ; round++ {
 		stored, err := entry.Attempt(ctx, giveUp, func() ([]byte, error) { return o.runIfFree(ctx, key, entry, fn) })
+		if errors.Is(err, oncetable.ErrLost) {
+			return result, fmt.Errorf("%w: %w", ErrHeuristic, err)
+		}
 		if err != nil {
 			return result, err
 		}

@@ -28,6 +28,7 @@ func TestOnceRefusesAKeyOfAnotherRequest(t *testing.T) {
 
 	_, err = s.once.RunWith(t.Context(), "order-1", "pay 200", s.insert)
 	assert.ErrorIs(t, err, qiao.ErrKeyReused)
+	assert.ErrorContains(t, err, `the key "order-1" of "place-order": `)
 	for _, fingerprint := range []string{"pay 100", ""} {
 		again, err := s.once.RunWith(t.Context(), "order-1", fingerprint, s.insert)
 		require.NoError(t, err)

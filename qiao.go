@@ -81,7 +81,7 @@ func ConnectWith(ctx context.Context, cfg Config) (*App, error) {
 		return nil, err
 	}
 	a := &App{client: c, log: cfg.Logger, timeout: cmp.Or(cfg.TM.Timeout, time.Minute), undoTableSlots: make(chan struct{}, maxConcurrentCreations)}
-	a.hostRef = (&host.Host{Log: a.log, RM: c.RM(), Sagas: c.Saga(), Ended: c.TM().Ended, Dialect: a.dialectOf}).Ref()
+	a.hostRef = (&host.Host{Log: a.log, RM: c.RM(), Sagas: c.Saga(), Ended: c.TM().Ended, Status: c.TM().Status, Dialect: a.dialectOf}).Ref()
 	return a, nil
 }
 

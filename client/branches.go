@@ -194,7 +194,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if r.NoReads != nil {
 		*r.NoReads = !ext.ParseRegistered(answer.Head).HasReads
 	}
-	b.c.phaseTwo.journalBranch(r, result.BranchID)
+	b.c.phaseTwo.journalBranch(ctx, r, result.BranchID)
 	if r.CancelOnly != nil {
 		*r.CancelOnly = !answer.fromSeata
 	}

@@ -13,10 +13,10 @@ import (
 // back the branches that the coordinator has lost.
 
 // journalBranch records a registered branch. A saga's steps are left out, because the saga compensates them itself.
-func (d *dispatcher) journalBranch(r rm.Registration, id int64) {
+func (d *dispatcher) journalBranch(ctx context.Context, r rm.Registration, id int64) {
 	if r.Type != protocol.TypeSaga {
 		branch := protocol.BranchOrder{XID: r.XID, BranchID: id, Type: r.Type, ResourceID: r.ResourceID, ApplicationData: r.ApplicationData}
-		inflight.JournalOf(r.XID).Add(branch, d)
+		inflight.JournalOf(r.XID).Add(ctx, branch, d)
 	}
 }
 

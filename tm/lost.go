@@ -84,7 +84,7 @@ func (t *Tx) verifyRollback(ctx context.Context, asked string, status protocol.G
 	if undo {
 		ctx, cancel := withGracePeriod(ctx)
 		defer cancel()
-		if err := t.journal.Undo(ctx); err != nil {
+		if err := t.journal.Undo(ctx, remains != nil /* keepGuards */); err != nil {
 			remains = fmt.Errorf("the coordinator has not rolled back a branch, and this process could not: %w", err)
 		}
 	}

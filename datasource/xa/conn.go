@@ -438,6 +438,7 @@ func (c *conn) Close() error {
 // Ping checks that the database is reachable, if the driver supports that.
 func (c *conn) Ping(ctx context.Context) error {
 	sourceinfo.Answer(ctx, c.res.cfg.Coordinator, c.res.cfg.Dialect)
+	sourceinfo.AnswerXA(ctx)
 	if p, ok := c.inner.(driver.Pinger); ok {
 		return c.callDriver(ctx, func() error { return p.Ping(ctx) })
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/ownsql"
 	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/script/ddl"
 )
@@ -39,6 +40,8 @@ type Host struct {
 	Sagas rm.Coordinator
 	// Ended is tm.Manager.Ended.
 	Ended func(ctx context.Context, xid string) (bool, error)
+	// Status is tm.Manager.Status.
+	Status func(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 	// Dialect returns the dialect of a database, or an error if it is not a data source of the App's client.
 	Dialect func(context.Context, *sql.DB) (ownsql.Dialect, error)
 

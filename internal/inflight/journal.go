@@ -39,7 +39,15 @@ type Undoer interface {
 type ownBranch struct {
 	protocol.BranchOrder
 	undoer Undoer
+	// guard is true if the branch was registered with a context of AsGuard.
+	guard bool
 }
+
+type guardKey struct{}
+
+// AsGuard returns a context for an AT statement that keeps its transaction from running twice. If the transaction is lost
+// and other work may remain, that statement is left for the operator to undo.
+func AsGuard(ctx context.Context) context.Context { return context.WithValue(ctx, guardKey{}, true) }
 
 // journals maps an XID to its *Journal. Unlike a scope, a journal stays here after the transaction's timeout, when the
 // coordinator rolls the branches back.
@@ -73,8 +81,9 @@ func (j *Journal) update(change func()) {
 }
 
 // Add records a branch whose registration the coordinator has confirmed.
-func (j *Journal) Add(branch protocol.BranchOrder, undoer Undoer) {
-	j.update(func() { j.branches = append(j.branches, ownBranch{branch, undoer}) })
+func (j *Journal) Add(ctx context.Context, branch protocol.BranchOrder, undoer Undoer) {
+	guard := branch.Type == protocol.TypeAT && ctx.Value(guardKey{}) != nil
+	j.update(func() { j.branches = append(j.branches, ownBranch{branch, undoer, guard}) })
 }
 
 // SetData replaces the application data of a branch, which its rollback receives.
@@ -133,9 +142,12 @@ func (j *Journal) unfinished() []ownBranch {
 }
 
 // Undo rolls back the unfinished branches as the coordinator would: the latest first, and up to the first failure. The
-// caller must know that the transaction has not committed, and never will.
-func (j *Journal) Undo(ctx context.Context) error {
+// caller must know that the transaction has not committed, and never will. keepGuards spares the statements of AsGuard.
+func (j *Journal) Undo(ctx context.Context, keepGuards bool) error {
 	for _, b := range slices.Backward(j.unfinished()) {
+		if b.guard && keepGuards {
+			continue
+		}
 		if err := b.undoer.Undo(ctx, b.BranchOrder); err != nil {
 			return fmt.Errorf("branch %d on %s: %w", b.BranchID, protocol.HideCredentials(b.ResourceID), err)
 		}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -18,6 +19,7 @@ import (
 const (
 	claimPart = iota
 	resultPart
+	spacerPart // never committed; see xa.go
 )
 
 const (
@@ -44,12 +46,16 @@ type Entry struct {
 	fingerprint string
 	// claim is the body of the call's claim.
 	claim []byte
+	// label names the key in errors.
+	label string
+	// lostSince is when the key began to look lost, or zero.
+	lostSince time.Time
 }
 
 // Entry returns the entry for a key of the named transaction. key must be valid UTF-8, and fingerprint may be empty. The
 // caller must close the entry.
 func (t *Table) Entry(name, key, fingerprint string) *Entry {
-	e := &Entry{table: t, digest: hash(fmt.Sprintf("%d:%s%s", len(name), name, key))}
+	e := &Entry{table: t, digest: hash(fmt.Sprintf("%d:%s%s", len(name), name, key)), label: fmt.Sprintf("%q of %q", key, name)}
 	claim := []string{name, key}
 	if fingerprint != "" {
 		e.fingerprint = hash(fingerprint)
@@ -78,6 +84,7 @@ type keyState struct {
 	free bool
 	// owner and fingerprint are those of the claim.
 	owner, fingerprint string
+	fate               fate
 	// result is nil unless the owner has committed, or is the reader's own transaction.
 	result []byte
 }
@@ -92,11 +99,17 @@ func (e *Entry) read(ctx context.Context) (keyState, error) {
 		e.forwarded = true
 		s, err = e.readClaim(ctx)
 	}
+	if s.free && e.table.underXA {
+		return e.readHidden(ctx, current)
+	}
 	if err != nil || s.owner == "" {
 		return s, err
 	}
 
 	if s.owner != current {
+		if s.fate, err = e.table.fateOfVisible(ctx, s.owner); err != nil || s.fate != committed {
+			return s, err
+		}
 		// If the claim is still there and has no global lock, its owner has committed.
 		const update = "UPDATE qiao_once SET calls = calls + 1 WHERE digest = ? AND part = ? AND xid = ?"
 		if found, err := e.table.pool.Update(ctx, update, e.place(), claimPart, s.owner); err != nil || found == 0 {
@@ -142,7 +155,7 @@ func (e *Entry) Take(ctx context.Context, expires time.Time) (bool, error) {
 	if sqlerr.Duplicate(err) || isContention(err) {
 		return false, nil
 	}
-	return false, fmt.Errorf("take the key %s: %w", e.claim, err)
+	return false, fmt.Errorf("take the key %s: %w", e.label, err)
 }
 
 func (e *Entry) take(ctx context.Context, expires time.Time) error {
@@ -152,7 +165,10 @@ func (e *Entry) take(ctx context.Context, expires time.Time) error {
 			return err
 		}
 	}
-	return e.insert(ctx, e.place(), claimPart, xid.Active(ctx), e.claim, expires)
+	if e.table.underXA {
+		return e.insertHidden(ctx, expires)
+	}
+	return e.insert(inflight.AsGuard(ctx), e.place(), claimPart, xid.Active(ctx), e.claim, expires)
 }
 
 // forward inserts or renews the forwarding row. It returns the error of a duplicate key if a claim is in that place.
@@ -188,7 +204,7 @@ func (e *Entry) OwnResult(ctx context.Context) ([]byte, error) {
 		err = ErrKeyReused
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the key %s: %w", e.claim, err)
+		return nil, fmt.Errorf("read the key %s: %w", e.label, err)
 	}
 	return result, nil
 }
@@ -196,13 +212,14 @@ func (e *Entry) OwnResult(ctx context.Context) ([]byte, error) {
 // Store inserts the result in the transaction of ctx, which has taken the key.
 func (e *Entry) Store(ctx context.Context, expires time.Time, result []byte) error {
 	if err := e.insert(ctx, e.place(), resultPart, xid.Active(ctx), result, expires); err != nil {
-		return fmt.Errorf("store the result of the key %s: %w", e.claim, err)
+		return fmt.Errorf("store the result of the key %s: %w", e.label, err)
 	}
 	return nil
 }
 
+const insertRow = "INSERT INTO qiao_once (digest, part, xid, body, calls, expires) VALUES (?, ?, ?, ?, ?, ?)"
+
 func (e *Entry) insert(ctx context.Context, digest string, part int, owner string, body []byte, expires time.Time) error {
-	const insert = "INSERT INTO qiao_once (digest, part, xid, body, calls, expires) VALUES (?, ?, ?, ?, ?, ?)"
-	_, err := e.table.pool.ExecContext(sqlctx.Bookkeeping(ctx), insert, digest, part, owner, body, 1, expires.UnixMilli())
+	_, err := e.table.pool.ExecContext(sqlctx.Bookkeeping(ctx), insertRow, digest, part, owner, body, 1, expires.UnixMilli())
 	return err
 }

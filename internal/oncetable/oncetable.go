@@ -27,7 +27,9 @@
 //     conflict, roll back and start again.
 //  2. If the claim has expired, delete the rows of its digest whose expires has passed, and start again.
 //  3. Under AT, the rows are visible before their transaction is decided. So unless the claim's xid is the caller's own,
-//     increment calls where digest, part and xid match. If that meets a lock or changes no row, pause and start again.
+//     look for that xid in undo_log. If it has a record, and the coordinator does not say that it commits, pause and start
+//     again, or fail if the coordinator has lost it. Then increment calls where digest, part and xid match. If that meets a
+//     lock or changes no row, pause and start again.
 //  4. Select the result with the claim's xid. If there is none, pause and start again: under XA, it commits after the claim.
 //  5. If both the claim and the caller have a fingerprint, and they differ, refuse the call. Otherwise return the result.
 //
@@ -54,6 +56,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/host"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/ownsql"
+	"github.com/qiao-tx/qiao/internal/sourceinfo"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
@@ -66,6 +69,10 @@ type Table struct {
 	pool *ownsql.Pool
 	// onSeata reports whether the coordinator is Seata's.
 	onSeata func() bool
+	// status asks the coordinator for the status of a transaction.
+	status func(ctx context.Context, xid string) (protocol.GlobalStatus, error)
+	// underXA is true if the data source's mode is XA.
+	underXA bool
 
 	mu sync.Mutex
 	// queues has a queue for each digest that has an open Entry.
@@ -90,7 +97,13 @@ func Open(ctx context.Context, h *host.Host, db *sql.DB) (*Table, error) {
 		if err := h.CreateTables(ctx, db, string(script), "run Qiao's script/client/once/db/"+file); err != nil {
 			return nil, err
 		}
+		underXA, err := sourceinfo.IsXA(ctx, db)
+		if err != nil {
+			return nil, err
+		}
 		t := &Table{
+			status:  h.Status,
+			underXA: underXA,
 			pool:    &ownsql.Pool{DB: db, Dialect: dialect},
 			onSeata: h.RM.(interface{ OnSeata() bool }).OnSeata,
 			queues:  map[string]*queue{},

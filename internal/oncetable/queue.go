@@ -59,19 +59,19 @@ func (e *Entry) Attempt(ctx context.Context, deadline time.Time, run func() ([]b
 	case <-timeout.C:
 		return nil, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for another call with the key %s: %w", e.claim, ctx.Err())
+		return nil, fmt.Errorf("wait for another call with the key %s: %w", e.label, ctx.Err())
 	}
 
 	s, err := e.stateSince(ctx, asked)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read the key %s: %w", e.claim, err)
+		return nil, fmt.Errorf("read the key %s: %w", e.label, err)
 	case s.free:
 		return run()
 	case s.result != nil && s.fingerprint != "" && e.fingerprint != "" && s.fingerprint != e.fingerprint:
-		return nil, fmt.Errorf("the key %s: %w", e.claim, ErrKeyReused)
+		return nil, fmt.Errorf("the key %s: %w", e.label, ErrKeyReused)
 	}
-	return s.result, nil
+	return s.result, e.checkLost(s)
 }
 
 func (e *Entry) endTurn() {

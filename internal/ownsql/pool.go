@@ -80,18 +80,14 @@ func (p *Pool) run(ctx context.Context, statement func(runner) error) error {
 	if !needsTx {
 		return statement(p.DB)
 	}
-	return p.inTransaction(ctx, true /* mayChain */, statement)
+	return p.inTransaction(ctx, true /* mayChain */, sql.LevelDefault, func(tx *sql.Tx) error { return statement(tx) })
 }
 
 // Update runs a statement, and returns the number of rows that it has changed. It reads that number inside a transaction,
 // because RowsAffected can wait for the next user of a connection that is back in the pool.
 func (p *Pool) Update(ctx context.Context, statement string, args ...any) (changed int64, err error) {
-	mayChain, err := p.NeedsTransactions(ctx)
-	if err != nil {
-		return 0, err
-	}
-	err = p.inTransaction(ctx, mayChain, func(r runner) error {
-		result, err := r.ExecContext(ctx, p.Rebind(statement), args...)
+	err = p.Transact(ctx, sql.LevelDefault, func(tx *sql.Tx) error {
+		result, err := tx.ExecContext(ctx, p.Rebind(statement), args...)
 		if err != nil {
 			return err
 		}
@@ -101,8 +97,17 @@ func (p *Pool) Update(ctx context.Context, statement string, args ...any) (chang
 	return changed, err
 }
 
+// Transact runs work in a transaction, which commits unless work fails.
+func (p *Pool) Transact(ctx context.Context, level sql.IsolationLevel, work func(*sql.Tx) error) error {
+	mayChain, err := p.NeedsTransactions(ctx)
+	if err != nil {
+		return err
+	}
+	return p.inTransaction(ctx, mayChain, level, work)
+}
+
 // inTransaction runs statement in a transaction of its own. mayChain is the result of NeedsTransactions.
-func (p *Pool) inTransaction(ctx context.Context, mayChain bool, statement func(runner) error) error {
+func (p *Pool) inTransaction(ctx context.Context, mayChain bool, level sql.IsolationLevel, statement func(*sql.Tx) error) error {
 	conn, err := p.DB.Conn(ctx)
 	if err != nil {
 		return err
@@ -111,7 +116,7 @@ func (p *Pool) inTransaction(ctx context.Context, mayChain bool, statement func(
 	if mayChain {
 		defer endChain(conn)
 	}
-	tx, err := conn.BeginTx(ctx, nil)
+	tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 	if err != nil {
 		return err
 	}

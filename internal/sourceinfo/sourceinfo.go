@@ -41,3 +41,19 @@ func Answer(ctx context.Context, coordinator rm.Coordinator, dialect schema.Dial
 	}
 	q.dialect = dialect
 }
+
+type xaKey struct{}
+
+// IsXA reports whether db is a data source in XA mode.
+func IsXA(ctx context.Context, db *sql.DB) (bool, error) {
+	var isXA bool
+	err := db.PingContext(context.WithValue(ctx, xaKey{}, &isXA))
+	return isXA, err
+}
+
+// AnswerXA says that a data source is in XA mode, if ctx comes from [IsXA].
+func AnswerXA(ctx context.Context) {
+	if isXA, asked := ctx.Value(xaKey{}).(*bool); asked {
+		*isXA = true
+	}
+}

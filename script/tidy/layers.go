@@ -387,7 +387,7 @@ func Packages() []Package {
 		{"internal/shardproxy", false, "recognizes Arana, Vitess and ShardingSphere-Proxy", nil},
 		{"internal/txstack", false, "notices code of a global transaction that has dropped its context", nil},
 		{"internal/host", false, "lets the packages of the modes use a qiao.App, and end with it", []string{"rm", "script/ddl"}},
-		{"internal/oncetable", false, "the keys and results of transactions that run once", []string{"internal/host", "script/client/once/db"}},
+		{"internal/oncetable", false, "the keys and results of transactions that run once", []string{"internal/host", "internal/sourceinfo", "script/client/once/db"}},
 		{"internal/sourceinfo", false, "finds out whether a *sql.DB is a data source of a client", []string{"rm", "datasource/schema"}},
 		{"internal/sqlctx", false, "context values that tell a data source how to treat a statement", nil},
 		{"internal/sqlerr", pure, "classifies the errors of SQL drivers; every package may import it", nil},
