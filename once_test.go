@@ -108,6 +108,9 @@ func TestOnceRunsEachKeyOnceAcrossReplicas(t *testing.T) {
 	t.Run("XA", func(t *testing.T) {
 		placeConcurrently(t, servertest.Start(t), qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
 	})
+	t.Run("XA on PostgreSQL", func(t *testing.T) {
+		placeConcurrently(t, servertest.Start(t), qiao.DBConfig{Driver: "pgx", DSN: testenv.PostgreSQL(t), Mode: datasource.XA})
+	})
 }
 
 // The first call has stored its result, but the surrounding transaction then rolls back.
@@ -135,15 +138,17 @@ func TestOnceNeverReturnsAnUndecidedResult(t *testing.T) {
 }
 
 func TestOnceUnderXAReturnsAResultOfItsOwnTransaction(t *testing.T) {
-	s := startOrders(t, servertest.Start(t), qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
-	err := s.Run(t.Context(), "checkout", func(ctx context.Context) error {
-		_, err := s.once.Run(ctx, "order-1", s.insert)
-		require.NoError(t, err)
-		_, err = s.once.Run(ctx, "order-1", s.insert)
-		return err
-	})
-	require.NoError(t, err)
-	assert.Equal(t, 1, countOrders(t, s.db))
+	for driver, dsn := range map[string]string{"mysql": testenv.MariaDB(t), "pgx": testenv.PostgreSQL(t)} {
+		s := startOrders(t, servertest.Start(t), qiao.DBConfig{Driver: driver, DSN: dsn, Mode: datasource.XA})
+		err := s.Run(t.Context(), "checkout", func(ctx context.Context) error {
+			_, err := s.once.Run(ctx, "order-1", s.insert)
+			require.NoError(t, err, driver)
+			_, err = s.once.Run(ctx, "order-1", s.insert)
+			return err
+		})
+		require.NoError(t, err, driver)
+		assert.Equal(t, 1, countOrders(t, s.db), driver)
+	}
 }
 
 func TestOnceFreesItsKeyEvenIfTheCallerIgnoresTheError(t *testing.T) {

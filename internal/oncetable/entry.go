@@ -107,7 +107,8 @@ func (e *Entry) read(ctx context.Context) (keyState, error) {
 	}
 
 	if s.owner != current {
-		if s.fate, err = e.table.fateOfVisible(ctx, s.owner); err != nil || s.fate != committed {
+		s.fate, err = e.table.fateOfVisible(ctx, s.owner)
+		if err != nil || s.fate != committed {
 			return s, err
 		}
 		// If the claim is still there and has no global lock, its owner has committed.
