@@ -228,7 +228,8 @@ func TestDoctorNamesProblems(t *testing.T) {
 			{XID: "a:1:8", Status: "RollbackFailed", Phase: operator.Waiting, Began: now.Add(-time.Hour), Reason: "row 7 was changed\nrow 8 was changed"},
 			{XID: "a:1:9", Status: "Begin", Phase: operator.Open, Began: now.Add(-time.Hour), Reason: "others wait", Application: "shop"},
 			{XID: "a:1:10", Status: "Begin", Phase: operator.Open, Began: now.Add(-time.Hour), Reason: "half of its time is over", Lingers: true},
-			{XID: "a:1:11", Phase: operator.Waiting}, {XID: "a:1:12", Phase: operator.Waiting}, {XID: "a:1:13", Phase: operator.Waiting}, {XID: "a:1:14", Phase: operator.Waiting},
+			{XID: "a:1:11", Phase: operator.Waiting, Began: now}, {XID: "a:1:12", Phase: operator.Waiting, Began: now},
+			{XID: "a:1:13", Phase: operator.Waiting, Began: now}, {XID: "a:1:14", Phase: operator.Waiting, Began: now},
 		}},
 	})
 	out, err := command("doctor", "--server", server, "--json")
