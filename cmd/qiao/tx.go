@@ -51,7 +51,7 @@ func newTxListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the open global transactions",
-		Long: `list shows the open global transactions, each page with its oldest first.
+		Long: `list shows the open global transactions, oldest first within each group of 500.
 A transaction must match all the filters that you give.
 
 If you search by key, name or outcome, list also shows the finished transactions that

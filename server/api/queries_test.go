@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
@@ -185,4 +186,25 @@ func TestBadQuestions(t *testing.T) {
 	}
 	status, _ := w.do(http.MethodDelete, Prefix+"locks", "")
 	require.Equal(t, http.StatusMethodNotAllowed, status)
+}
+
+// The transactions with higher ids are older, and one window cannot hold them all.
+func TestPagesBeginWithTheOldest(t *testing.T) {
+	w := newWorld(t)
+	var all, have []string
+	for i := range operator.MaxPage + 20 {
+		all = append(all, w.begin(func(g *storage.Global) { g.BeganAt -= 1000 * int64(i) }))
+	}
+	for f := (operator.Filter{Limit: 150}); ; {
+		page, err := w.Transactions(t.Context(), f)
+		require.NoError(t, err)
+		have = append(have, xids(page)...)
+		if page.Next == "" {
+			break
+		}
+		f.Cursor = page.Next
+	}
+	slices.Reverse(all[:operator.MaxPage])
+	slices.Reverse(all[operator.MaxPage:])
+	require.Equal(t, all, have)
 }

@@ -42,7 +42,7 @@ func operatorRoutes() []route {
 			requiredRole: operator.Read, result: operator.Overview{}, handler: (*Server).overview,
 		},
 		{
-			method: http.MethodGet, path: "transactions", summary: "The open transactions, each page with its oldest first",
+			method: http.MethodGet, path: "transactions", summary: "The open transactions, oldest first within each group of 500",
 			requiredRole: operator.Read, leaderOnly: true, result: operator.Page[operator.Transaction]{}, handler: (*Server).transactions,
 			parameters: filterParameters(limitParameter, cursorParameter),
 		},

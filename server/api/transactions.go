@@ -181,18 +181,18 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	after, err := q.idCursor()
+	cursor, err := q.listCursor()
 	if err != nil {
 		return nil, err
 	}
 	if q.isTrue("stuck") || f.problem != (problemFilter{}) {
-		page, err := s.stuckPage(ctx, q, &f, after, limit)
-		return oldestFirst(page), err
+		window, err := s.stuckPage(ctx, q, &f, cursor.after, operator.MaxPage)
+		return cursor.pageOf(window, limit), err
 	}
 
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	_, _, parseErr := xid.Parse(f.xidPrefix)
-	if parseErr == nil && after == 0 {
+	if parseErr == nil && cursor == (listCursor{}) {
 		// If the filter parses as an XID, it is usually complete, so try a direct lookup before a prefix search.
 		state, err := s.cfg.Store.Load(ctx, f.xidPrefix)
 		if err != nil {
@@ -205,14 +205,8 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 			return page, nil
 		}
 	}
-	err = s.search(ctx, &f, after, limit, &page)
-	return oldestFirst(page), err
-}
-
-// oldestFirst sorts a page by age. Ids decide which page a transaction is on, but they have no meaningful order.
-func oldestFirst(page operator.Page[operator.Transaction]) operator.Page[operator.Transaction] {
-	slices.SortStableFunc(page.Items, func(a, b operator.Transaction) int { return a.Began.Compare(b.Began) })
-	return page
+	err = s.search(ctx, &f, cursor.after, operator.MaxPage, &page)
+	return cursor.pageOf(page, limit), err
 }
 
 // search fills page with up to limit transactions that match f and have ids greater than after. If f has an XID prefix,

@@ -205,7 +205,7 @@ func (e env) flashSale(t *testing.T) {
 	assert.Equal(t, map[string]string{"sold": fmt.Sprint(sold.Load()), "free": fmt.Sprint(20 - sold.Load())}, e.rdb.HGetAll(ctx, "stock:hat").Val())
 	assert.ErrorContains(t, c.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
 		return reserve.Try(ctx, Reservation{"not UTF-8: \xff", 1})
-	}), "survive encoding/json")
+	}), "not valid UTF-8")
 }
 
 func TestStreamsWithoutRestore(t *testing.T) {
