@@ -98,7 +98,7 @@ type record struct {
 	// most recent Batch.
 	finishedAt int64
 	movedAt    time.Duration
-	// branches holds every branch that was ever registered, with its last status.
+	// branches holds every branch that was ever registered, with its last status and data.
 	branches map[int64]storage.Branch
 }
 
@@ -191,6 +191,9 @@ func (t *checker) checkBatch(b *storage.Batch) {
 	for _, c := range b.Change {
 		branch := r.branches[c.ID]
 		branch.Status = c.Status
+		if c.ApplicationData != nil {
+			branch.ApplicationData = *c.ApplicationData
+		}
 		r.branches[c.ID] = branch
 	}
 

@@ -137,8 +137,9 @@ func (t *checker) checkReceipt(r *record, b *storage.Batch, before *storage.Stat
 		case branch.Status != protocol.BranchPhaseOneFailed:
 			view.orphaned = true
 			// Use the status after this Batch, which may itself contain the branch's failure report, before or after
-			// the commit.
-			if checkedCommit && r.branches[branch.ID].Status != protocol.BranchPhaseOneFailed {
+			// the commit. A failed try has no work to commit either, because the commit cancels it.
+			latest := r.branches[branch.ID]
+			if checkedCommit && latest.Status != protocol.BranchPhaseOneFailed && !ext.IsCancelOnly(latest.ApplicationData) {
 				t.w.violate("I15", "%s: committed with branch %d, which its initiator does not know of", b.XID, branch.ID)
 			}
 		case checkedCommit:
