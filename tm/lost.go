@@ -27,7 +27,7 @@ var (
 
 // rollbackEvidence holds the facts from which the initiator judges an answer that the transaction does not commit.
 type rollbackEvidence struct {
-	// status is the coordinator's answer. It is Finished, or says that the transaction rolls back.
+	// status is the coordinator's answer. It is Finished or a rollback status.
 	status protocol.GlobalStatus
 	// counted is true if the coordinator has said which branches it rolls back.
 	counted bool

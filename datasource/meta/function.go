@@ -63,7 +63,7 @@ func (c *Cache) Notifies(ctx context.Context, conn Queryer, call sqlparse.Call) 
 	return f.notifies, err
 }
 
-// follow adds to f what the calls may do, directly or through further calls.
+// follow adds to f the side effects of the calls, and of the functions that they call in turn.
 func (c *Cache) follow(ctx context.Context, conn Queryer, f *Function, calls []sqlparse.Call, test HiddenTest) error {
 	for i := 0; i < len(calls); i++ { // calls grows as the loop finds further calls
 		if slices.Contains(calls[:i], calls[i]) {

@@ -243,7 +243,7 @@ func TestEncodeAcceptsAValueIfAndOnlyIfItComesBackEqual(t *testing.T) {
 		data, err := exactjson.Encode(want)
 		require.Equal(t, reflect.DeepEqual(want, got), err == nil, "seed %d: %v", seed, err)
 		if err == nil {
-			require.Equal(t, plain, data, "seed %d: earlier releases read the same JSON", seed)
+			require.Equal(t, plain, data, "seed %d: the stored format is plain JSON", seed)
 			accepted++
 		}
 	}

@@ -176,7 +176,7 @@ func BranchType(ctx context.Context) string {
 
 // Enclosure is a saga's step or a try, in which Run has begun a transaction of its own.
 type Enclosure struct {
-	// XID and BranchType are those of the step or try.
+	// XID and BranchType identify the enclosing transaction and its kind of branch.
 	XID, BranchType string
 }
 

@@ -40,7 +40,7 @@ func TestOnceOnSeatasCoordinatorAndTables(t *testing.T) {
 		assert.Equal(t, 1, got)
 	}
 
-	// An earlier release looks only at the full digest, and must find it taken.
+	// In a rolling upgrade, an old replica looks only at the full digest, and must find it taken.
 	var owner string
 	require.NoError(t, db.QueryRow("SELECT xid FROM qiao_once WHERE digest = SHA2('11:place-order4711', 256) AND part = 0").Scan(&owner))
 	assert.Equal(t, "short", owner)

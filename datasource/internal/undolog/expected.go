@@ -16,7 +16,7 @@ const (
 	// the younger one is full. Entries have to age out in this way, because they are
 	// never removed if another process handles phase two.
 	maxExpected = 1 << 15
-	// minPurgeAge is the age from which a Java client may have purged a record, so that it is no longer expected to exist.
+	// minPurgeAge is the age from which a record may be missing, because a Java client may have purged it.
 	minPurgeAge = 24 * time.Hour
 	// minFailover is a lower bound for the duration of a database failover.
 	minFailover = 500 * time.Millisecond
