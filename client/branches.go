@@ -345,6 +345,11 @@ func (b branches) CheckTables(ctx context.Context, xid, resourceID string, table
 	return nil
 }
 
+// Status returns the status of a global transaction. AT asks for it while it waits for that transaction.
+func (b branches) Status(ctx context.Context, xid string) (protocol.GlobalStatus, error) {
+	return transactions(b).Status(ctx, xid)
+}
+
 // queryConfirmed sends an extension request that has the form of a lock query. A coordinator that does not know the
 // extension treats it as an ordinary lock query, and would report success for a query without rows. So if the response
 // does not confirm the extension, queryConfirmed returns errors.ErrUnsupported.

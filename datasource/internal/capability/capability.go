@@ -25,6 +25,7 @@ type Set struct {
 	TableChecker   rm.TableChecker
 	Closer         interface{ AfterClose(func()) }
 	ReadTracker    ReadTracker
+	StatusReader   StatusReader
 	// DecisionChecker is never nil. If the coordinator lacks it, a fallback that calls CheckLocks is used.
 	DecisionChecker DecisionChecker
 	// reservations reports the state of the coordinator's lock queue; see the method Reservations.
@@ -39,6 +40,11 @@ type Set struct {
 // row is reported as a *rm.LockConflict error.
 type DecisionChecker interface {
 	CheckDecided(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error)
+}
+
+// StatusReader asks the coordinator for the status of a global transaction.
+type StatusReader interface {
+	Status(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 }
 
 // ReadTracker sends the requests that check, without locks, that a query has seen
@@ -76,6 +82,7 @@ func Of(c rm.Coordinator) (s Set) {
 	find(c, &s.connection)
 	find(c, &s.reservations)
 	find(c, &s.ReadTracker)
+	find(c, &s.StatusReader)
 	if !find(c, &s.DecisionChecker) {
 		s.DecisionChecker = lockChecker{c}
 	}

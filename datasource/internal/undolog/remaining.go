@@ -45,13 +45,22 @@ func (l *Log) readAll(ctx context.Context, s dialect.Session, comparison, xid st
 		return nil, false, nil
 	}
 	for _, row := range rows {
-		format, err := undo.ParseContext(dialect.Text(row[0]))
-		if err != nil || format.Readable() != nil {
-			continue // An unreadable record only makes the result incomplete.
-		}
-		if record, err := l.decode(format, []byte(dialect.Text(row[1]))); err == nil {
+		if record := l.decodeRow(row[0], row[1]); record != nil { // An unreadable record only makes the result incomplete.
 			records = append(records, record)
 		}
 	}
 	return records, len(records) == len(rows), nil
+}
+
+// decodeRow decodes the columns context and rollback_info. It returns nil if they do not hold a whole, readable record.
+func (l *Log) decodeRow(contextColumn, content any) *Stored {
+	format, err := undo.ParseContext(dialect.Text(contextColumn))
+	if err != nil || format.Readable() != nil {
+		return nil
+	}
+	record, err := l.decode(format, []byte(dialect.Text(content)))
+	if err != nil {
+		return nil
+	}
+	return record
 }

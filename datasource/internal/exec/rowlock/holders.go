@@ -1,11 +1,9 @@
 package rowlock
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -15,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -22,101 +21,133 @@ import (
 // transactions that have changed any of the write's tables so far, because the write could block their rollbacks. It does not
 // wait for transactions that come later, or it would starve on a busy table.
 //
-// If the owner has changed rows too, the others may be waiting for it in the same way. So it waits only for those that
-// began to change rows before it did.
+// Such waits can form a circle, also across databases. A try then fails, but a cancel is retried for ever. So a cancel
+// whose wait has run out passes the holders that are rolling back too and have a higher XID. That frees one member of
+// every circle.
 func (l *Locker) AwaitHolders(ctx context.Context, text string) error {
-	records, err := l.readRecords(ctx, l.source.UndoLog.Others)
-	if err != nil || len(records) == 0 {
+	holders, err := l.findHolders(ctx, text)
+	if err != nil || len(holders) == 0 {
 		return err
 	}
-	tables, known, err := meta.WrittenTables(ctx, l.session.Catalog(), l.session.Dialect.ID(), text)
-	if err != nil {
-		return fmt.Errorf("find the tables that the statement writes: %w", err)
-	}
-	heldTables := map[string][]string{} // by the holder's XID
-	for _, record := range records {
-		for _, entry := range record.Entries {
-			table := cmp.Or(entry.Before.Table, entry.After.Table)
-			isTable := func(name string) bool { return strings.EqualFold(name, table[strings.LastIndex(table, ".")+1:]) }
-			if !known || slices.ContainsFunc(tables, isTable) {
-				heldTables[record.XID] = append(heldTables[record.XID], table)
-			}
-		}
-	}
-	if len(heldTables) == 0 {
-		return nil
-	}
-	own, err := l.readRecords(ctx, l.source.UndoLog.All)
-	if err != nil {
-		return err
-	}
-	maps.DeleteFunc(heldTables, func(holder string, _ []string) bool {
-		return firstBranch(records, holder) > firstBranch(own, l.Owner(ctx))
-	})
-
 	poller := sidepool.Poller{
 		For:      "global locks",
 		Wait:     l.limitWait(max(l.source.LockWait, l.tx.Scope().LongWait)),
 		Interval: l.source.LockPoll,
 		Retry:    func(err error) bool { return errors.Is(err, rm.ErrLockConflict) },
 	}
-	return poller.Do(ctx, func(time.Duration) error { return l.checkHolders(ctx, heldTables) })
-}
+	waitErr := poller.Do(ctx, func(time.Duration) error {
+		for ; len(holders) > 0; holders = holders[1:] {
+			if err := l.checkHolder(ctx, holders[0]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 
-// firstBranch returns the lowest branch id among the records of a transaction, or the highest possible id if it has none.
-func firstBranch(records []*undolog.Stored, xid string) int64 {
-	first := int64(math.MaxInt64)
-	for _, record := range records {
-		if record.XID == xid {
-			first = min(first, record.BranchID)
+	owner := l.Owner(ctx)
+	if !errors.Is(waitErr, rm.ErrLockConflict) || !isRollingBack(l.statusOf(ctx, owner)) {
+		return waitErr
+	}
+	for _, h := range holders {
+		mayPass := owner < h.XID && isRollingBack(l.statusOf(ctx, h.XID))
+		if !mayPass && l.checkHolder(ctx, h) != nil {
+			return waitErr
 		}
 	}
-	return first
+	return nil
 }
 
-// checkHolders returns a lock conflict if one of the transactions in heldTables may still roll back.
-func (l *Locker) checkHolders(ctx context.Context, heldTables map[string][]string) error {
-	var tables []string
-	for _, held := range heldTables {
-		tables = append(tables, held...)
+// findHolders returns the other transactions with undo records for a table that text may write. If the owner has undo
+// records too, it leaves out the transactions that began to write later, which may be waiting for the owner.
+func (l *Locker) findHolders(ctx context.Context, text string) (holders []undolog.Holder, _ error) {
+	err := l.readUndoLog(ctx, func(s dialect.Session) (err error) {
+		holders, err = l.source.UndoLog.Holders(ctx, s)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("find the transactions that have undo records: %w", err)
 	}
-	slices.Sort(tables)
-	tables = slices.Compact(tables)
-	if len(tables) == 0 {
-		return nil
+	ownFirstBranch := int64(math.MaxInt64)
+	if i := slices.IndexFunc(holders, func(h undolog.Holder) bool { return h.XID == l.Owner(ctx) }); i >= 0 {
+		ownFirstBranch = holders[i].FirstBranch
+		holders = slices.Delete(holders, i, i+1)
 	}
+	if len(holders) == 0 {
+		return nil, nil
+	}
+
+	written, known, err := meta.WrittenTables(ctx, l.session.Catalog(), l.session.Dialect.ID(), text)
+	if err != nil {
+		return nil, fmt.Errorf("find the tables that the statement writes: %w", err)
+	}
+	mayWrite := func(table string) bool {
+		unqualified := table[strings.LastIndex(table, ".")+1:]
+		return !known || slices.ContainsFunc(written, func(name string) bool { return strings.EqualFold(name, unqualified) })
+	}
+	return slices.DeleteFunc(holders, func(h undolog.Holder) bool {
+		return !h.Unreadable && (h.FirstBranch > ownFirstBranch || !slices.ContainsFunc(h.Tables, mayWrite))
+	}), nil
+}
+
+// checkHolder returns a lock conflict if h may still roll back its changes in this database.
+func (l *Locker) checkHolder(ctx context.Context, h undolog.Holder) error {
 	// The coordinator knows of a commit before its undo records are deleted.
-	checker := l.source.Optional.TableChecker
-	if checker != nil && !l.Offline() && checker.CheckTables(ctx, l.Owner(ctx), l.source.ResourceID, tables) == nil {
+	if !mayRollBack(l.statusOf(ctx, h.XID)) {
 		return nil
 	}
-	records, err := l.readRecords(ctx, l.source.UndoLog.Others)
-	i := slices.IndexFunc(records, func(r *undolog.Stored) bool { return heldTables[r.XID] != nil })
-	if i < 0 {
+	var hasRecords bool
+	err := l.readUndoLog(ctx, func(s dialect.Session) (err error) {
+		hasRecords, err = l.source.UndoLog.Has(ctx, s, h.XID)
+		return err
+	})
+	if err != nil || !hasRecords {
 		return err
 	}
-	holder := records[i].XID
-	return &rm.LockConflict{Holder: holder, Message: "it has changed rows of " + heldTables[holder][0] + ", and AT cannot tell whether " +
-		"this statement changes them too; if it does not, pass a context of datasource.WithoutGlobalLocks"}
+	return &rm.LockConflict{Holder: h.XID, Message: "it has changed rows, and AT cannot tell whether this statement changes " +
+		"them too; if it does not, pass a context of datasource.WithoutGlobalLocks"}
 }
 
-// recordQuery is a method of undolog.Log that reads the records of a transaction, or those of all others.
-type recordQuery func(ctx context.Context, s dialect.Session, xid string) (records []*undolog.Stored, complete bool, err error)
-
-// readRecords runs query for the owner, and returns the undo records as far as it can read them. It prefers a side
-// connection, because the application's may be in a transaction whose snapshot the read would start.
-func (l *Locker) readRecords(ctx context.Context, query recordQuery) (records []*undolog.Stored, err error) {
-	read := func(s dialect.Session) (err error) {
-		records, _, err = query(ctx, s, l.Owner(ctx))
-		return err
+// statusOf returns the status of a global transaction, or StatusUnKnown if the coordinator cannot be asked.
+func (l *Locker) statusOf(ctx context.Context, xid string) protocol.GlobalStatus {
+	reader := l.source.Optional.StatusReader
+	if reader == nil || xid == "" || l.Offline() {
+		return protocol.StatusUnKnown
 	}
+	status, err := reader.Status(ctx, xid)
+	if err != nil {
+		return protocol.StatusUnKnown
+	}
+	return status
+}
+
+// mayRollBack returns false for a transaction that commits, or that the coordinator has forgotten.
+func mayRollBack(status protocol.GlobalStatus) bool {
+	switch status {
+	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting, protocol.StatusCommitted,
+		protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout, protocol.StatusStopCommitOrCommitRetry, protocol.StatusFinished:
+		return false
+	}
+	return true
+}
+
+func isRollingBack(status protocol.GlobalStatus) bool {
+	switch status {
+	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying:
+		return true
+	}
+	return false
+}
+
+// readUndoLog calls read with a side connection if it can get one. The application's connection may be in a transaction,
+// whose snapshot the read would start.
+func (l *Locker) readUndoLog(ctx context.Context, read func(dialect.Session) error) (err error) {
 	if l.session.Caps.RowLocks {
 		err = l.source.Side.Try(ctx, read)
 	} else { // On SQLite, a transaction on the side connection would wait for the application's write lock.
 		err = l.source.Side.Do(ctx, func(s *sidepool.Session) error { return read(s) })
 	}
 	if errors.Is(err, sidepool.ErrUnavailable) {
-		err = read(l.session)
+		return read(l.session)
 	}
-	return records, err
+	return err
 }
