@@ -115,10 +115,10 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			redis.Kill()
 			redis.Restart()
 			p = startServerProcess(t, t.TempDir(), append(redis.StoreFlags(), "--listen", p.address)...)
-			require.NoError(t, begun.Rollback(t.Context()), "it has no branch any more")
+			require.NoError(t, begun.Rollback(t.Context()), "the initiator undoes its lost branch itself")
 			require.NoError(t, office.book(t, 1, -5, 5).Commit(t.Context())) // normal traffic continues on the same row
 
-			want := []string{begun.XID() + " Rollbacked", whole.XID() + " unknown", half.XID() + " unknown"}
+			want := []string{whole.XID() + " unknown", half.XID() + " unknown"}
 			require.Equal(t, want, lostIn(east, p))
 			east.exec("UPDATE undo_log SET log_created = '2020-01-01 00:00:00'")
 			require.Equal(t, want, lostIn(east, p), "however old they are")

@@ -14,7 +14,6 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/move"
 	"github.com/qiao-tx/qiao/storage/replica"
@@ -80,16 +79,17 @@ func (l leftOpen) finish(t *testing.T, p *serverProcess) {
 	require.Eventually(t, func() bool { return c.status(l.rolling) == protocol.StatusRollbacked }, serverPatience, 5*time.Millisecond)
 	require.Equal(t, protocol.StatusCommitted, c.status(l.done))
 	other := c.begin(longTimeout)
-	_, id, err := xid.Parse(other)
-	require.NoError(t, err)
-	require.Equal(t, id, storage.LaterID(id, l.left), "an id is used again")
 	conflict := c.register(other, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ExceptionLockKeyConflict, conflict.Exception)
 	require.Contains(t, conflict.Message, l.open)
 	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: l.open}}).Status)
 	_, order := orderFor(l.kept, c, c)
 	c.carryOut(order)
-	require.Equal(t, protocol.StatusRollbacked, call[*protocol.GlobalRollbackResult](c, &protocol.GlobalRollback{Global: protocol.Global{XID: other}}).Status)
+	id := c.register(other, protocol.TypeAT, testDatabase, "stock:3").BranchID
+	require.Equal(t, id, storage.LaterID(id, l.left), "an id is used again")
+	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: other}}).Status)
+	_, order = orderFor(id, c, c)
+	c.carryOut(order)
 }
 
 // A cluster finishes the transactions of a single server, and then a single server finishes the cluster's transactions.
