@@ -439,10 +439,12 @@ func (c *conn) Close() error {
 func (c *conn) Ping(ctx context.Context) error {
 	sourceinfo.Answer(ctx, c.res.cfg.Coordinator, c.res.cfg.Dialect)
 	sourceinfo.AnswerXA(ctx)
-	if p, ok := c.inner.(driver.Pinger); ok {
-		return c.callDriver(ctx, func() error { return p.Ping(ctx) })
-	}
-	return nil
+	return c.callDriver(ctx, func() error {
+		if p, ok := c.inner.(driver.Pinger); ok { // callDriver may have replaced the session
+			return p.Ping(ctx)
+		}
+		return nil
+	})
 }
 
 // ResetSession is called by database/sql before the connection is reused. It returns driver.ErrBadConn if the session

@@ -74,8 +74,7 @@ func (s *share) prepareIfFree() bool {
 		s.mu.Unlock()
 		return false
 	}
-	p := &part{share: s, released: make(chan struct{})}
-	s.holder = p
+	p := s.giveTurn(false /* explicit */)
 	s.mu.Unlock()
 
 	ctx, cancel := cleanupContext(context.Background()) // The caller's context belongs to another transaction.

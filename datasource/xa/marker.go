@@ -48,7 +48,10 @@ func (t *localTx) unmark(ctx context.Context) {
 	defer c.mu.Unlock()
 	t.marking.Stop()
 	t.marking = nil
-	if release := c.res.db.markSQL(markerOf(t.xid), false /* take */); t.marked && release != "" && !c.broken {
+	if !t.marked || c.broken {
+		return
+	}
+	if release := c.res.db.markSQL(markerOf(t.xid), false /* take */); release != "" {
 		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
 		_ = c.session.exec(ctx, release) // if the session is broken, its next statement fails

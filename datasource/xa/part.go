@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/txstack"
 )
 
 // The statements with which a part is undone alone.
@@ -29,9 +30,9 @@ var errLeftOpen = fmt.Errorf("%w: it was still open when its function or handler
 // work of the earlier parts.
 type part struct {
 	share *share
-	// explicit is true for a local transaction, and goroutine then identifies the goroutine that began it.
-	explicit  bool
-	goroutine string
+	// explicit is true for a local transaction, and owner is then the goroutine that began it.
+	explicit bool
+	owner    *txstack.Owner
 	// released is closed when the part gives up the turn.
 	released chan struct{}
 	// idleSince is when the part's last statement ended. It is nil while a statement runs.

@@ -66,21 +66,16 @@ func (s *share) state() (closed bool, lost error) {
 // takeTurn waits until the branch is free, and returns a part that holds the turn. It returns nil if the turn belongs
 // to a local transaction that cannot be waited for, because it was begun by the calling goroutine or is idle.
 func (s *share) takeTurn(ctx context.Context, explicit bool) (*part, error) {
-	p := &part{share: s, explicit: explicit, released: make(chan struct{})}
-	if explicit {
-		p.goroutine = txstack.GoroutineID()
-	}
 	for {
 		s.mu.Lock()
 		holder := s.holder
 		if holder == nil {
-			s.holder = p
-		}
-		s.mu.Unlock()
-		if holder == nil {
+			p := s.giveTurn(explicit)
+			s.mu.Unlock()
 			return p, nil
 		}
-		if holder.explicit && (holder.idleTime() >= turnPatience || holder.goroutine == txstack.GoroutineID()) {
+		s.mu.Unlock()
+		if holder.explicit && (holder.idleTime() >= turnPatience || holder.owner.IsCaller()) {
 			return nil, nil
 		}
 		select {
@@ -90,6 +85,15 @@ func (s *share) takeTurn(ctx context.Context, explicit bool) (*part, error) {
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// giveTurn gives the free turn to a new part of the calling goroutine. The caller holds s.mu.
+func (s *share) giveTurn(explicit bool) *part {
+	s.holder = &part{share: s, explicit: explicit, released: make(chan struct{})}
+	if explicit {
+		s.holder.owner = txstack.NewOwner(s.holder.released)
+	}
+	return s.holder
 }
 
 // endTurn frees the turn that p holds. If the share was closed meanwhile, it first finishes the branch.
@@ -165,10 +169,9 @@ func (s *share) close(lost error, lossUnnoticed bool) (holder *part, isCaller bo
 		s.lost = lost
 	}
 	if s.holder == nil {
-		s.holder = &part{share: s, released: make(chan struct{})}
-		isCaller = true
+		return s.giveTurn(false /* explicit */), true
 	}
-	return s.holder, isCaller
+	return s.holder, false
 }
 
 // Prepare implements inflight.Shared. If the function has returned, a local transaction that is still open is rolled

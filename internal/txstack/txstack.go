@@ -2,7 +2,7 @@
 // dropped the transaction's context. It also remembers the queries that such code sends without the context.
 //
 // [Run] leaves a marker on the call stack, and [Inside] looks for it. The results serve only for warnings, because they
-// miss other goroutines and very deep stacks.
+// miss other goroutines and very deep stacks. [Owner] recognizes the goroutine that began some work.
 package txstack
 
 import (
@@ -54,7 +54,7 @@ func Run(work func()) {
 		if loaders.Load() == 0 || (returned && Inside()) {
 			return
 		}
-		if _, found := loads.LoadAndDelete(GoroutineID()); found {
+		if _, found := loads.LoadAndDelete(goroutineID()); found {
 			loaders.Add(-1)
 		}
 	}()
@@ -77,7 +77,7 @@ func NoteLoad(resourceID, query string) {
 	if !Inside() {
 		return
 	}
-	id := GoroutineID()
+	id := goroutineID()
 	known := loadsOf(id)
 	if slices.ContainsFunc(known, func(l Load) bool { return l.SQL == query && l.ResourceID == resourceID }) {
 		return
@@ -96,7 +96,7 @@ func Loads() []Load {
 	if loaders.Load() == 0 {
 		return nil
 	}
-	return loadsOf(GoroutineID())
+	return loadsOf(goroutineID())
 }
 
 func loadsOf(id string) []Load {
@@ -105,8 +105,8 @@ func loadsOf(id string) []Load {
 	return known
 }
 
-// GoroutineID extracts the number from a stack trace, which begins with "goroutine 17 ". It is far slower than Inside.
-func GoroutineID() string {
+// goroutineID extracts the number from a stack trace, which begins with "goroutine 17 ". It is far slower than Inside.
+func goroutineID() string {
 	trace := make([]byte, 32)
 	length := runtime.Stack(trace, false /* all */)
 	id, _, _ := strings.Cut(strings.TrimPrefix(string(trace[:length]), "goroutine "), " ")

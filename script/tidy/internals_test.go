@@ -20,6 +20,7 @@ func TestNoRelianceOnInternals(t *testing.T) {
 		"internal/testing/bubble/server.go", // only for tests; it uses a field of Qiao's own client, and the tests panic if that is renamed
 		"client/dubbo/javastatus.go",        // wraps dubbo-go's HTTP client; if it misses that, an error lacks Java's message
 		"internal/txstack/txstack.go",       // looks for its own marker; if it misses that, a warning is lost, or DDL in a transaction counts as a migration
+		"internal/txstack/owner.go",         // reads the creator of its own goroutine; if it misses that, an XA statement only waits longer
 		"tm/enclosing.go",                   // looks for Qiao's own functions; if it misses them, a statement only waits longer
 	}
 	reliance := regexp.MustCompile(`"unsafe"|\.Unsafe(Pointer|Addr)\(|go:linkname|runtime\.(Callers?|Stack|FuncForPC)\(`)
