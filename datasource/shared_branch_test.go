@@ -510,6 +510,15 @@ func TestUnderXAACallDoesNotMissEarlierWrites(t *testing.T) {
 			assert.NoError(b, callWith(ctx, "SELECT * FROM items WHERE id = ?", []any{id + 1}))
 			return callWith(ctx, "SELECT * FROM items WHERE id = ?", []any{id})
 		}), xa.ErrSelfDeadlock, "a generated key")
+		require.ErrorIs(b, b.run(func(ctx context.Context) error {
+			tx := b.inTx(ctx, nil, insertSeven)
+			for _, query := range []string{"SAVEPOINT s", "ROLLBACK TO SAVEPOINT s /* retry */"} {
+				_, err := tx.Exec(query)
+				require.NoError(b, err)
+			}
+			require.NoError(b, tx.Commit())
+			return callWith(ctx, "SELECT * FROM orders WHERE id = 7", nil)
+		}), xa.ErrSelfDeadlock, "a write before a savepoint")
 	}})
 }
 

@@ -143,7 +143,9 @@ func (t *localTx) noteSavepoint(query string) {
 	words := strings.Fields(strings.ToLower(strings.TrimRight(query, "; \t\r\n")))
 	name := strings.Trim(words[len(words)-1], "`\"")
 	if sqlparse.Verb(t.conn.res.cfg.Dialect, query) == "ROLLBACK" {
-		t.footprints = slices.Clip(t.footprints[:min(t.footprintsAt[name], len(t.footprints))])
+		if count, known := t.footprintsAt[name]; known { // A comment may hide the name.
+			t.footprints = slices.Clip(t.footprints[:min(count, len(t.footprints))])
+		}
 		return
 	}
 	if t.footprintsAt == nil {
