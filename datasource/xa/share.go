@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// turnPatience is how long work waits for another goroutine's local transaction that runs no statement. That goroutine
-// may be waiting for this work, which therefore continues in a branch of its own.
+// turnPatience is how long a statement waits for another goroutine's idle local transaction. That goroutine may be
+// waiting for the statement, which therefore continues in its own branch.
 const turnPatience = time.Second
 
 // errDiscarded is the error of statements whose function or handler has failed or ended without preparing its branch.
@@ -33,13 +33,13 @@ type share struct {
 	open atomic.Pointer[localTx]
 
 	mu sync.Mutex
-	// holder has the turn. It is nil if the turn is free.
+	// holder is the part that has the turn, which is the right to use the branch. It is nil if the turn is free.
 	holder *part
 	// closed is set when the function has ended or its reply has begun. No part begins afterwards.
 	closed bool
 	// lost is the reason why the work of committed parts is gone. Later statements fail with it.
 	lost error
-	// lossUnnoticed is set if the commit may be requested by somebody who would not learn of a loss.
+	// lossUnnoticed is set if the initiator could request the commit without learning of lost, as after an early reply.
 	lossUnnoticed bool
 }
 

@@ -19,7 +19,7 @@ import (
 // branch of an earlier call. The database hides those writes until phase two. So the changed rows are rebuilt from the
 // footprints of that branch (changedrows.go), and another session tests whether the statement looks for one of them.
 
-// search is the way in which a statement looks for rows of one table.
+// search describes how a statement selects rows of one table.
 type search struct {
 	// of holds the table, and the equalities that its rows must satisfy.
 	of *sqlparse.Statement

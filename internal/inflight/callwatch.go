@@ -2,7 +2,6 @@ package inflight
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -29,8 +28,7 @@ func callWatchOf(ctx context.Context) *CallWatch {
 
 // note records the receipt of a watched call. w may be nil.
 func (w *CallWatch) note(r ext.Receipt) {
-	hasBranches := func(work ext.Work) bool { return work.Branches > 0 }
-	if w != nil && (r.Folded.Count > 0 || slices.ContainsFunc(r.Scopes, hasBranches)) {
+	if w != nil && r.HasWork() {
 		w.hasBranches.Store(true)
 	}
 }
