@@ -84,6 +84,8 @@ type registry struct {
 	branches map[uint64]*branch
 	// idle holds the sessions whose branch is finished. They wait to be reused when the pool opens a connection.
 	idle []idleSession
+	// lenders holds the pool's idle connections that have lent their session to a branch. See lend.go.
+	lenders map[*conn]struct{}
 	// heldCount is the number of branches with a held session.
 	heldCount int
 	// closed is set by close. From then on, no session is held or kept idle.
@@ -96,7 +98,7 @@ type idleSession struct {
 }
 
 func newRegistry() *registry {
-	return &registry{process: rand.Text(), branches: make(map[uint64]*branch)}
+	return &registry{process: rand.Text(), branches: make(map[uint64]*branch), lenders: make(map[*conn]struct{})}
 }
 
 // begin starts tracking a new branch. It is called before the branch is registered, because a phase-two request may

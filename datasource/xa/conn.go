@@ -30,6 +30,8 @@ type conn struct {
 	// uses the session, which is in no pool. See lend.go.
 	lentTo  *share
 	borrows bool
+	// isListed is true if registry.lenders may have the connection.
+	isListed bool
 	// replaceable is true if the connection has not used its session since it was last in the pool, so that the
 	// application cannot tell one session from another.
 	replaceable bool
@@ -450,7 +452,7 @@ func (c *conn) Ping(ctx context.Context) error {
 // ResetSession is called by database/sql before the connection is reused. It returns driver.ErrBadConn if the session
 // is detached, broken or still in a transaction.
 func (c *conn) ResetSession(ctx context.Context) error {
-	if c.tx != nil || !c.IsValid() {
+	if c.tx != nil || !c.isUsable() {
 		return driver.ErrBadConn
 	}
 	if c.lentTo != nil {
@@ -474,6 +476,15 @@ func (s *session) reset(ctx context.Context) error {
 
 // IsValid is called when the connection returns to the pool, and reports whether it may.
 func (c *conn) IsValid() bool {
+	usable := c.isUsable()
+	if c.lentTo != nil {
+		c.res.branches.listLender(c)
+	}
+	return usable
+}
+
+// isUsable reports whether a connection that is entering or leaving the pool can serve another user.
+func (c *conn) isUsable() bool {
 	c.replaceable, c.hasState = true, false
 	if c.takeBack() {
 		return true

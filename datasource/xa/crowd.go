@@ -4,13 +4,83 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // Each open shared branch keeps a session, which the pool's limit does not count. When sessions are scarce, the oldest
-// branch is prepared early, which frees its session. New work cannot wait for a branch to end instead: it has a connection
-// of the pool, which that branch's function may need.
+// branch is prepared early, which frees its session. New work cannot wait for that branch's function instead: it has a
+// connection of the pool, which the function may need. It waits only for statements and for phase two.
+
+// sessionWait limits the wait for a session when the server refuses connections.
+const sessionWait = 5 * time.Second
+
+// openResources has each open *Resource of the process as a key.
+var openResources sync.Map
+
+// openSession returns a session for a connection.
+func (r *Resource) openSession(ctx context.Context) (*session, error) {
+	if s := r.reuseSession(ctx); s != nil {
+		return s, nil
+	}
+	if r.isCrowded(ctx) {
+		r.freeSession()
+	}
+	began := time.Now()
+	expectsRoom := false
+	for wait := pollInterval; ; {
+		s, err := r.reuseOrConnect(ctx)
+		if !sqlerr.TooManyConnections(err) {
+			return s, err
+		}
+		if r.freeSession() {
+			continue
+		}
+		expectsRoom = r.makeRoom() || expectsRoom || slices.ContainsFunc(r.sourcesOnServer(), (*Resource).hasBranches)
+		if !expectsRoom || time.Since(began) > sessionWait || sleep.For(ctx, wait) != nil {
+			return nil, err
+		}
+		wait = min(2*wait, sessionWait/20)
+	}
+}
+
+// makeRoom closes one session that the process keeps on the server of r, and reports whether it could. If no session is
+// unused, it prepares a branch early.
+func (r *Resource) makeRoom() bool {
+	sources := r.sourcesOnServer()
+	return slices.ContainsFunc(sources, (*Resource).closeUnused) ||
+		slices.ContainsFunc(sources, func(source *Resource) bool { return source.freeSession() && source.closeUnused() })
+}
+
+// sourcesOnServer returns the open data sources of the process that use the server of r, including r.
+func (r *Resource) sourcesOnServer() (sources []*Resource) {
+	for key := range openResources.Range {
+		if source := key.(*Resource); source.budget.SharesServer(r.budget) {
+			sources = append(sources, source)
+		}
+	}
+	return sources
+}
+
+// closeUnused closes one unused session, and reports whether there was one.
+func (r *Resource) closeUnused() bool {
+	s := r.branches.takeUnused()
+	if s != nil {
+		_ = s.close() // the session is discarded anyway
+	}
+	return s != nil
+}
+
+// hasBranches reports whether any branch is in phase one or waits for phase two.
+func (r *Resource) hasBranches() bool {
+	r.branches.mu.Lock()
+	defer r.branches.mu.Unlock()
+	return len(r.branches.branches) > 0
+}
 
 // connectionLimitQueries return the number of connections that the server allows the user.
 var connectionLimitQueries = map[schema.Dialect]string{

@@ -21,6 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -137,6 +138,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		r.failoverWatcher.Close()
 		return nil, errors.Join(fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err), r.closePool(), wrap.CloseConnector(inner))
 	}
+	openResources.Store(r, nil)
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop = stop
 	c.running.Go(func() { r.closeExpiredSessions(running) })
@@ -237,31 +239,25 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(&conn{res: c.res, session: s}, s.inner), nil
 }
 
-// openSession returns a session for a connection. If sessions are scarce, it takes them from open branches (crowd.go).
-func (r *Resource) openSession(ctx context.Context) (*session, error) {
-	if r.branches.idleCount() == 0 && r.isCrowded(ctx) {
-		r.freeSession()
-	}
-	for {
-		s, err := r.reuseOrConnect(ctx)
-		if !sqlerr.TooManyConnections(err) || !r.freeSession() {
-			return s, err
-		}
-	}
-}
-
-// reuseOrConnect reuses a session that has outlived its connection and its branch, if there is one. Otherwise it opens a
-// new session.
-func (r *Resource) reuseOrConnect(ctx context.Context) (*session, error) {
-	for s := r.branches.takeIdle(); s != nil; s = r.branches.takeIdle() {
+// reuseSession returns an unused session that still works, or nil.
+func (r *Resource) reuseSession(ctx context.Context) *session {
+	for s := r.branches.takeUnused(); s != nil; s = r.branches.takeUnused() {
 		s.closeStale()
 		s.mu.Lock()
 		err := s.reset(ctx)
 		s.mu.Unlock()
 		if err == nil {
-			return s, nil
+			return s
 		}
 		_ = s.close() // try the next session
+	}
+	return nil
+}
+
+// reuseOrConnect returns an unused session, or else opens one.
+func (r *Resource) reuseOrConnect(ctx context.Context) (*session, error) {
+	if s := r.reuseSession(ctx); s != nil {
+		return s, nil
 	}
 	// If the server has too many connections, Displacing closes idle connections of
 	// other data sources, and retries.
@@ -297,6 +293,7 @@ func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 func (c *Connector) Close() error {
 	c.closeOnce.Do(func() {
 		c.res.closed.Store(true)
+		openResources.Delete(c.res)
 		done := make(chan error, 1)
 		go func() { done <- c.closeSessions() }()
 		select {
@@ -324,13 +321,13 @@ func (c *Connector) closeSessions() error {
 const borrowAttempts = 3
 
 // borrow runs work on a session of the phase-two pool. If work fails with driver.ErrBadConn, which means that nothing
-// was sent, borrow retries on another session.
+// was sent, borrow retries on another session. It also retries after making room on a full server.
 func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err error) {
 	for range borrowAttempts {
 		var c *sql.Conn
 		c, err = r.pool.Conn(ctx)
-		if sqlerr.TooManyConnections(err) { // Make room for the next attempt.
-			r.branches.closeIdle()
+		if sqlerr.TooManyConnections(err) && r.makeRoom() && sleep.For(ctx, pollInterval) == nil { // The server needs a moment.
+			continue
 		}
 		if err != nil {
 			return fmt.Errorf("connect to the database: %w", err)

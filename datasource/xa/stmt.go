@@ -46,12 +46,14 @@ func (s *stmt) Close() (err error) {
 		host.mu.Unlock()
 	}
 	c := s.conn
-	switch inner, prepared := c.statements[s]; {
-	case !prepared, c.closed: // the session of a closed connection may belong to another
+	if _, prepared := c.statements[s]; !prepared || c.closed { // the session of a closed connection may belong to another
 		return err
-	case c.takeBack(), c.detached:
-		delete(c.statements, s)
-		c.staleStmts = append(c.staleStmts, inner)
+	}
+	if c.takeBack() || c.detached {
+		if inner, prepared := c.statements[s]; prepared { // takeBack may find that the session is gone
+			delete(c.statements, s)
+			c.staleStmts = append(c.staleStmts, inner)
+		}
 		return err
 	}
 	c.mu.Lock()

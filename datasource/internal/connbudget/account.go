@@ -59,6 +59,11 @@ func Join(d schema.Dialect, resourceID string) *Account {
 // Alone returns an account that does not share its budget, and so has no limit.
 func Alone() *Account { return &Account{server: newServer()} }
 
+// SharesServer reports whether both accounts are known to belong to the same server.
+func (a *Account) SharesServer(other *Account) bool {
+	return a == other || a.key == other.key && a.key.address != ""
+}
+
 // Leave removes the data source from the budget.
 func (a *Account) Leave() {
 	a.leaveOnce.Do(func() {
