@@ -288,7 +288,9 @@ func (r *run) startNested(ctx context.Context, cmd *command, key, in string) com
 	}
 	inst := r.e.newInstance(p, sagalog.NewID(time.Now()), in)
 	inst.ParentID = driver.ChildOf(cmd.row)
-	err := r.Log().Write(ctx, &machine.Batch{Insert: inst})
+	b := &machine.Batch{Insert: inst}
+	r.GuardNested(b, r.inst, r.timeout)
+	err := r.Log().Write(ctx, b)
 	if errors.Is(err, sagalog.ErrValue) { // The log has rejected a value, so the nested saga has certainly not begun.
 		return completion{status: machine.Failed, failure: r.FailureOf(err)}
 	}
@@ -345,6 +347,7 @@ func (r *run) resumeNested(ctx context.Context, nested *run) (*run, error) {
 
 // restartNested restarts a nested saga by writing b, and runs it to its end.
 func (r *run) restartNested(ctx context.Context, nested *run, b *machine.Batch) (*run, error) {
+	r.GuardNested(b, r.inst, r.timeout)
 	if err := r.Log().Write(ctx, b); err != nil {
 		return nil, err
 	}
@@ -363,8 +366,7 @@ func (r *run) undoNestedSaga(ctx context.Context, cmd *command, key string) erro
 	}
 	i := nested.inst
 	if i.Live && i.Compensation == "" {
-		// The log shows the nested saga as running. No other process can be running it, because this run owns its
-		// parent.
+		// The log shows the nested saga as running, but loadNested has fenced off its run.
 		i.Status = machine.Failed
 	}
 	i.Compensation = machine.Running
@@ -388,7 +390,13 @@ func (r *run) loadNested(ctx context.Context, cmd *command, key string) (*run, e
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	log, d, err := r.Log().Load(ctx, ids[0])
+	var log *machine.Log
+	var d sagalog.Definition
+	if r.dry {
+		log, d, err = r.Log().Load(ctx, ids[0])
+	} else {
+		log, d, err = r.Log().LoadNested(ctx, ids[0], r.inst)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -342,6 +342,9 @@ func (e *Engine) resumeWith(makeBatch func(*machine.Log, *Program) (*machine.Bat
 		if b == nil {
 			return nil, sagaState(log.Instance, log.Rows, p), nil
 		}
+		if err := e.RequireFence(id); err != nil {
+			return nil, nil, err
+		}
 		if err := e.restart(life, p, b); err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}

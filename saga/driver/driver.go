@@ -85,6 +85,8 @@ type Life struct {
 	ownedAt time.Time
 	// released is set if TakeUp found that the saga is released, which means that no node runs it.
 	released bool
+	// needsFence is set while TakeUp works with a read that another run may have outdated. See RequireFence.
+	needsFence bool
 	// atMaxBranches is set once the coordinator has refused a branch because the transaction has too many.
 	atMaxBranches atomic.Bool
 	// err is the error that stopped the run, or nil. It may be read after done is closed.

@@ -126,7 +126,7 @@ func (d *Driver) forgetRefusal(ctx context.Context, id string) {
 }
 
 // checkReleased reads whether an active saga is released, and stores the result in its Life for Busy. It must be called
-// after the instance was read. If another node takes the saga after this check, Batch.Restart then fails, because the
+// after the instance was read. If another node restarts the saga after this check, the fence then fails, because the
 // instance has changed.
 func (d *Driver) checkReleased(ctx context.Context, i *machine.Instance) (err error) {
 	if store, ok := d.Store.(sagalog.Releaser); ok && i.Live && !d.hasRefused(i.ID) {

@@ -91,7 +91,7 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	if err := l.retry(ctx, id, write, writeIfMissing); err != nil {
 		return err
 	}
-	if b.Restart != nil {
+	if b.Restart != nil && !b.FenceOnly {
 		l.d.markOwned(b.Restart)
 	}
 	return nil

@@ -58,9 +58,8 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		return nil, err
 	}
 	return inBackground(id, func() (*Saga, error) {
-		r, saga, err := resume(runCtx, log, definition)
+		r, saga, err := d.resumeFenced(runCtx, id, log, definition, resume)
 		if r == nil {
-			d.endLife(id, err)
 			return saga, d.Explain(id, err)
 		}
 		<-r.done

@@ -122,13 +122,16 @@ type Batch struct {
 	// Before.
 	Restart *Instance
 	Before  time.Time
+	// FenceOnly limits a Restart to the instance's Updated time and its owner. The batch is written only if the stored
+	// instance has not ended.
+	FenceOnly bool
 	// Note is a running instance whose statuses and EndParams must be updated.
 	Note *Instance
 	// Finish is an instance whose end must be recorded.
 	Finish *Instance
 	// Guard is the instance of a batch that changes only rows. The batch is written only if the stored instance still
 	// has Guard's Updated time. So an engine that has lost the instance to another engine cannot begin any further
-	// call.
+	// call. In a batch that starts or restarts a nested instance, Guard may be the parent instance.
 	Guard *Instance
 	// Begun holds new rows. Again holds existing rows that are reused for another attempt. Done holds rows that have
 	// finished.

@@ -47,7 +47,12 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	}
 	if i := b.Restart; i != nil {
 		l.requireUnchanged(i, b.Before)
-		l.add(restartInstance, true /* is_running */, s.formatTime(i.Updated), string(i.Status), nullIfEmpty(string(i.Compensation)), i.ID)
+		if b.FenceOnly {
+			l.require(instanceRunning, i.ID, true /* is_running */)
+			l.add(fenceInstance, s.formatTime(i.Updated), i.ID)
+		} else {
+			l.add(restartInstance, true /* is_running */, s.formatTime(i.Updated), string(i.Status), nullIfEmpty(string(i.Compensation)), i.ID)
+		}
 		if i.ParentID == "" {
 			l.add(dropOwner, i.ID)
 			l.add(insertOwner, i.ID, s.cfg.Node)

@@ -63,7 +63,11 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
 	taken := func(i *machine.Instance) bool {
-		return i != nil && b.Restart == nil && (b.Insert == nil || b.Insert.ID != i.ID) && !m.updatedAt(i.ID, i.Updated)
+		if i == nil {
+			return false
+		}
+		startedHere := cmp.Or(b.Insert, b.Restart)
+		return (startedHere == nil || startedHere.ID != i.ID) && !m.updatedAt(i.ID, i.Updated)
 	}
 	if i := b.Finish; taken(i) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
@@ -79,6 +83,14 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		}
 	}
 
+	if b.FenceOnly {
+		stored := m.instances[b.Restart.ID].Instance
+		if !stored.Live {
+			return fmt.Errorf("instance %s: %w", stored.ID, ErrTaken)
+		}
+		stored.Updated = b.Restart.Updated
+		return nil
+	}
 	if b.Insert != nil {
 		m.insert(b.Insert)
 	}

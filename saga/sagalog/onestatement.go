@@ -90,7 +90,7 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 func (s *SQL) compoundStatement(group []request, conditions []condition) (statement, bool) {
 	// Each combination of changes needs its own prepared statement. Restarts come in bursts of varying size, so their
 	// statements would rarely be reused, and would evict the statements of ordinary steps from the cache.
-	if len(groupByKind(group)[restartInstance]) > 0 {
+	if byKind := groupByKind(group); len(byKind[restartInstance])+len(byKind[fenceInstance]) > 0 {
 		return statement{}, false
 	}
 	var text strings.Builder

@@ -26,6 +26,8 @@ type runner struct {
 	driver.Transaction
 	engine    *Engine
 	execution *machine.Execution
+	// parent is the instance of the outer machine. It is nil for a top-level saga, or if that machine is not logged.
+	parent *machine.Instance
 	// depth is the nesting depth of the machine. It is 0 for a top-level saga.
 	depth int
 	// previous describes the version of the application that ran the saga before, so
@@ -129,6 +131,7 @@ func (t *runner) writeBatch(ctx context.Context, step *machine.Step) error {
 	if step.Batch.Finish != nil {
 		ctx = txlabel.Cause.With(ctx, failedStep(t.execution.Rows))
 	}
+	t.GuardNested(&step.Batch, t.parent, t.Timeout)
 	return t.Write(ctx, &step.Batch, t.Timeout, t.branchRow)
 }
 

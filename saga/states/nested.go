@@ -153,9 +153,17 @@ func (t *runner) prune(ctx context.Context, ids []string) {
 	}
 }
 
-// loadChild reads a nested instance from the log, and rebuilds its execution.
+// loggedInstance returns the runner's instance, or nil if its machine is not logged.
+func (t *runner) loggedInstance() *machine.Instance {
+	if !t.execution.Machine().Persist {
+		return nil
+	}
+	return t.execution.Instance
+}
+
+// loadChild reads a nested instance in order to continue or undo it, and rebuilds its execution.
 func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, error) {
-	log, d, err := t.Log().Load(ctx, id)
+	log, d, err := t.Log().LoadNested(ctx, id, t.loggedInstance())
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +197,7 @@ func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*m
 
 // newChildRunner returns a runner for the nested execution x. The nested execution runs inside the call that its parent makes.
 func (t *runner) newChildRunner(x *machine.Execution) *runner {
-	childRunner := &runner{Transaction: t.Transaction, engine: t.engine, execution: x, depth: t.depth + 1}
+	childRunner := &runner{Transaction: t.Transaction, engine: t.engine, execution: x, parent: t.loggedInstance(), depth: t.depth + 1}
 	childRunner.Machine = x.Machine().Name
 	if t.previous != nil {
 		childRunner.previous = t.engine.previousBuildOf(x, t.previous)

@@ -137,6 +137,9 @@ func (e *Engine) resume(runCtx context.Context, log *machine.Log, d sagalog.Defi
 	if err := t.checkCalls(x.Outstanding()); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
+	if err := e.RequireFence(x.Instance.ID); err != nil {
+		return nil, nil, err
+	}
 	if err := t.commit(runCtx, &step); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
