@@ -49,6 +49,8 @@ type incident struct {
 	summaries int
 	// loggedInDetail counts the failures of the current interval that were logged individually, and omitted counts the rest.
 	loggedInDetail, omitted int
+	// loggedIDs names the items of those failures, so that an item that fails and recovers repeatedly is logged only once.
+	loggedIDs [maxDetails]string
 }
 
 // item holds the times of an item's first and latest failures.
@@ -118,7 +120,8 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 	switch {
 	case !now.Before(in.nextSummary):
 		return slog.LevelWarn, in.summarize(now)
-	case !known && in.loggedInDetail < maxDetails:
+	case !known && in.loggedInDetail < maxDetails && !slices.Contains(in.loggedIDs[:in.loggedInDetail], id):
+		in.loggedIDs[in.loggedInDetail] = id
 		in.loggedInDetail++
 		return slog.LevelWarn, nil
 	}

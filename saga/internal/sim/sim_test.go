@@ -116,6 +116,8 @@ func TestRareWorlds(t *testing.T) {
 		1033, // The notice of an earlier end is handled while the coordinator retries.
 		2428, // A compensation after a success fails after the saga's timeout.
 		9356, // A rollback arrives while a commit restarts the saga.
+		683,  // The owner begins to compensate while another node takes the saga after its timeout.
+		2180, // The writes of one saga fail and succeed in turn, which must not flood the log.
 	} {
 		requireNoViolation(t, seed, run(t, seed))
 	}
