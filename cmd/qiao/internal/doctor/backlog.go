@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
@@ -52,10 +53,18 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 		return
 	}
 
+	lost, lostXID, err := d.lostMessages(ctx, db)
+	if err != nil {
+		d.noteUnreadable("outbox", err)
+	}
 	dueSince := oldestDue(ctx)
 	// An old message is a problem only if it is due, that is, the relay could have
 	// sent it. Otherwise it may still be waiting for its global transaction to end.
 	switch {
+	case lost > 0: // The messages behind them look overdue too, although the relay and the broker may be working.
+		d.problem("outbox", fmt.Sprintf("messages of lost transactions, which hold up their keys: %d; the oldest is of %s", lost, lostXID),
+			"for each transaction under \"undo records\", delete the records to send its messages, or undo it to drop them; "+
+				"\"Lost transactions\" in docs/operating.md tells how to decide")
 	case isStuck(dueSince):
 		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", counts.Waiting+counts.Overdue, display.Since(dueSince)),
 			"start a relay, or repair the broker; the relay's log and the column qiao_outbox.last_error have the error")
@@ -69,6 +78,37 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 		d.problem("outbox", fmt.Sprintf("messages that are set aside, and not retried: %d%s", counts.SetAside, describeSetAside(ctx, box)),
 			"remove the cause, then call Outbox.Retry or Outbox.Discard; docs/messages.md has the same in SQL")
 	}
+}
+
+// lostMessages counts the messages of the transactions that checkLost has reported, and returns the XID of the oldest
+// message. The relay waits for their undo records to go, and no coordinator will delete these.
+func (d *doctor) lostMessages(ctx context.Context, db *sql.DB) (total int, oldestXID string, err error) {
+	lost := map[string]bool{}
+	for _, f := range d.findings {
+		for _, r := range f.Records {
+			lost[r.XID] = true
+		}
+	}
+	if len(lost) == 0 {
+		return 0, "", nil
+	}
+	rows, err := db.QueryContext(ctx, "SELECT xid, COUNT(*) FROM qiao_outbox GROUP BY xid ORDER BY MIN(id)")
+	if err != nil {
+		return 0, "", err
+	}
+	defer func() { _ = rows.Close() }()
+	for rows.Next() {
+		var x string
+		var n int
+		if err := rows.Scan(&x, &n); err != nil {
+			return 0, "", err
+		}
+		if lost[x] {
+			total += n
+			oldestXID = cmp.Or(oldestXID, x)
+		}
+	}
+	return total, oldestXID, rows.Err()
 }
 
 // oldestDue returns the time since which the oldest unsent message has been due. It

@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/testing/bubble"
 	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -253,6 +254,43 @@ func TestMessagesOfAnOutbox(t *testing.T) {
 		_, err = box.Discard(ctx, "m1")
 		require.NoError(t, err)
 		requireOne(t, `^ok`, check(t, s, dsn, "outbox"))
+	})
+}
+
+func TestAMessageOfALostTransactionIsAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, s, dsn := t.Context(), bubble.NewServer(t), bubble.NewDatabase(t)
+		pool := bubble.OpenPool(t, dsn)
+		require.NoError(t, datasource.CreateUndoTable(ctx, pool.DB, schema.SQLite))
+		require.NoError(t, outbox.CreateTables(ctx, pool.DB, "sqlite"))
+		c := s.Client("shop")
+		db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Log: quiet})
+		require.NoError(t, err)
+		defer db.Close()
+		box, err := outbox.Open(ctx, db, "sqlite")
+		require.NoError(t, err)
+		tx, err := c.TM().Begin(ctx, tm.Options{Name: "order", Timeout: time.Hour})
+		require.NoError(t, err)
+		require.NoError(t, box.Put(xid.NewContext(ctx, tx.XID()), db, outbox.Message{Topic: "orders", Key: "7"}))
+		require.NoError(t, box.Put(datasource.AllowLocal(ctx), db, outbox.Message{Topic: "orders", Key: "7"}))
+		var sent atomic.Int64
+		relay, err := outbox.StartRelay(box, outbox.RelayConfig{Logger: quiet, Send: func(_ context.Context, messages []outbox.Message) error {
+			sent.Add(int64(len(messages)))
+			return nil
+		}})
+		require.NoError(t, err)
+		defer relay.Close()
+
+		emptied := bubble.NewServer(t)
+		time.Sleep(6 * time.Minute)
+		require.Zero(t, sent.Load())
+		requireOne(t, `^problem: messages of lost transactions.*: 1; .*`+tx.XID(), check(t, emptied, dsn, "outbox"))
+
+		_, err = pool.DB.ExecContext(ctx, "DELETE FROM undo_log WHERE xid = ?", tx.XID()) // The operator keeps the transaction.
+		require.NoError(t, err)
+		time.Sleep(20 * time.Second)
+		require.EqualValues(t, 2, sent.Load())
+		requireOne(t, `^ok`, check(t, emptied, dsn, "outbox"))
 	})
 }
 
