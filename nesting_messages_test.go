@@ -56,3 +56,55 @@ func TestNoMessageIsSentForWorkThatACancelUndoes(t *testing.T) {
 		})
 	}
 }
+
+// A fence hides the transaction from a Run and from a service that its try calls. These write to a second database,
+// because SQLite has one writer at a time.
+func TestNoMessageIsSentBelowAFencedTry(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	db, err := w.q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
+	require.NoError(t, err)
+	require.NoError(t, outbox.CreateTables(t.Context(), db, "sqlite"))
+	box, err := outbox.Open(t.Context(), db, "sqlite")
+	require.NoError(t, err)
+	put := func(ctx context.Context, _ outbox.Execer) error {
+		return box.Put(ctx, db, outbox.Message{Topic: "reserved"})
+	}
+	suspended := func(body work) work {
+		return func(ctx context.Context, db outbox.Execer) error {
+			ctx, _ = tm.Suspend(ctx)
+			return body(ctx, db)
+		}
+	}
+	for name, below := range map[string]func(work) work{
+		"Run":                   func(body work) work { return w.run(body) },
+		"service":               w.remote,
+		"Run in a service":      func(body work) work { return w.remote(w.run(body)) },
+		"two services in a Run": func(body work) work { return w.run(w.remote(w.remote(body))) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			added := func(try, confirm, cancel, last work) (int, error) {
+				before, err := box.Backlog(t.Context())
+				require.NoError(t, err)
+				runErr := w.runToEnd(t, w.try(w.action(true, try, confirm, cancel)), last)(t.Context(), w.db)
+				after, err := box.Backlog(t.Context())
+				require.NoError(t, err)
+				return int(after.Waiting - before.Waiting), runErr
+			}
+			n, err := added(below(put), nothing, nothing, decline)
+			assert.ErrorContains(t, err, outbox.ErrInTry.Error())
+			assert.Zero(t, n)
+
+			n, err = added(suspended(below(put)), nothing, nothing, decline)
+			assert.ErrorIs(t, err, errDeclined)
+			assert.Equal(t, 1, n, "with tm.Suspend")
+
+			n, err = added(nothing, below(put), nothing, nothing)
+			assert.NoError(t, err)
+			assert.Equal(t, 1, n, "in the confirm")
+
+			n, err = added(nothing, nothing, below(put), decline)
+			assert.ErrorIs(t, err, errDeclined)
+			assert.Equal(t, 1, n, "in the cancel")
+		})
+	}
+}

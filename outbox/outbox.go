@@ -114,8 +114,8 @@ func unwrapBun(tx Execer) Execer {
 const maxInsertRows = 50
 
 // Put writes messages to the outbox, in the given order. They are sent after the local transaction tx has committed
-// and, if tx belongs to a global transaction, after that has committed too. In a TCC try or a compensable call, Put
-// returns [ErrInTry].
+// and, if tx belongs to a global transaction, after that has committed too. In a TCC try or a compensable call, and
+// in a Run or a service that it calls, Put returns [ErrInTry].
 //
 // Put a message after the change that it describes. The lock on the changed row then gives the messages of concurrent
 // transactions the same order as their changes.

@@ -306,6 +306,17 @@ func (r *Received) markMalformed(key, description string) {
 // If Join returns an error, the call must be refused. The error wraps ErrMalformed, ErrAmbiguous, ErrForeign or
 // ErrLostXID, and its text names the key, the value and a remedy.
 func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) {
+	joined, err := p.join(ctx, r)
+	if err != nil || len(r.calls) == 0 {
+		return joined, err
+	}
+	if call, _ := r.callOf(xid.Owner(joined)); call.FencedTry {
+		return xid.WithFencedTry(joined), nil
+	}
+	return joined, nil
+}
+
+func (p Policy) join(ctx context.Context, r *Received) (context.Context, error) {
 	if r.lostXID() {
 		return p.joinLost(ctx, r.ownCalls())
 	}

@@ -90,7 +90,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 	// Outside of a transaction, there is no receipt to collect. But a confirm, a
 	// cancel or a compensation still names the transaction for which it works.
 	if xid.FromContext(ctx) == "" {
-		o.callHeader = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType}.String()
+		o.callHeader = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType, FencedTry: xid.InFencedTry(ctx)}.String()
 		return ctx, o
 	}
 	if outer, ok := ctx.Value(filterKey{}).(*Outgoing); ok && outer.matchInner(o, header) {
@@ -101,6 +101,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 	o.began = time.Now()
 	o.call = inflight.NewCall(ctx)
 	o.call.Describe(name, "")
+	o.call.FencedTry = xid.InFencedTry(ctx)
 	o.callHeader = o.call.Header()
 	return context.WithValue(ctx, filterKey{}, o), o
 }

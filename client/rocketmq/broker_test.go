@@ -25,6 +25,8 @@ import (
 	"github.com/qiao-tx/qiao/client/rocketmq"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/rm/action"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -173,7 +175,17 @@ func TestMessagesOnARealBroker(t *testing.T) {
 
 	// A fenced try hides its transaction from its function.
 	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "cancelled try", Timeout: waitTimeout}, func(ctx context.Context) error {
-		_, err := living.Send(xid.Settling(xid.WithBranchType(ctx, xid.TypeTCC), xid.FromContext(ctx)), message("never"))
+		inCallee := xid.Settling(xid.WithBranchType(ctx, xid.TypeTCC), xid.FromContext(ctx))
+		_, err := living.Send(inCallee, message("never"))
+		require.ErrorContains(t, err, "even if the try is cancelled")
+
+		inTry := action.WithBranch(inCallee, rm.Branch{XID: xid.FromContext(ctx)})
+		require.ErrorContains(t, living.TM().Run(inTry, tm.Options{Name: "Run in the try"}, func(ctx context.Context) error {
+			_, err := living.Send(ctx, message("never"))
+			return err
+		}), "even if the try is cancelled")
+
+		_, err = living.Send(inTry, message("never"))
 		require.NoError(t, err)
 		return errStop
 	}), errStop)

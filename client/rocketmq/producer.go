@@ -21,6 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm/action"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -184,8 +185,14 @@ func (p *Producer) Close() error {
 
 // Send sends a message. Inside a global transaction, consumers see the message only after the transaction commits.
 // Outside of a transaction, they see it at once. If Send returns an error, the transaction must roll back.
+//
+// Send fails in a Run or a service that a fenced try calls, because these are outside of the try's transaction.
 func (p *Producer) Send(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
-	if xid.FromContext(ctx) == "" && xid.InTry(ctx) { // A fence hides the transaction, which may still roll back.
+	if xid.InFencedTry(ctx) { // A fence hides the transaction, which may still roll back.
+		if _, inAction := action.BranchFrom(ctx); !inAction || xid.FromContext(ctx) != "" {
+			return nil, fmt.Errorf("send a message to %s in a Run or a service that a fenced try calls: it would be delivered even if the "+
+				"try is cancelled: send it in the try itself or in Confirm, or use SendNow", m.Topic)
+		}
 		ctx = xid.WithBranchType(xid.NewContext(ctx, xid.Owner(ctx)), xid.TypeTCC)
 	}
 	if xid.FromContext(ctx) == "" {

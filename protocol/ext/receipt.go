@@ -49,6 +49,8 @@ type Call struct {
 	Retry bool
 	// Repeatable is true if the transaction has repeatable reads. The reply then needs a RepeatableNote.
 	Repeatable bool
+	// FencedTry is true if the caller works for a fenced try, which may still be cancelled. See xid.InFencedTry.
+	FencedTry bool
 	// BranchType repeats the header TX_BRANCH_TYPE. It is empty for AT.
 	BranchType string
 }
@@ -73,6 +75,9 @@ func (c Call) String() string {
 	}
 	if c.Repeatable {
 		text += ";repeatable=1"
+	}
+	if c.FencedTry {
+		text += ";try=1"
 	}
 	if c.BranchType != "" {
 		text += ";type=" + c.BranchType
@@ -99,6 +104,8 @@ func ParseCall(text string) (c Call) {
 			c.Retry = value == "1"
 		case name == "repeatable":
 			c.Repeatable = value == "1"
+		case name == "try":
+			c.FencedTry = value == "1"
 		case name == "type":
 			c.BranchType = value
 		}

@@ -108,7 +108,7 @@ type contextValue struct {
 	branchType string
 	onBehalfOf string    // the XID that was passed to Settling
 	enclosing  Enclosure // see Within
-	inTry      bool      // set if Settling has hidden the transaction of a try
+	inTry      bool      // see InFencedTry
 }
 
 func withValue(ctx context.Context, c contextValue) context.Context {
@@ -158,7 +158,18 @@ func Settling(ctx context.Context, x string) context.Context {
 // of them calls. Such work commits at once, and may still be cancelled.
 func InTry(ctx context.Context) bool {
 	branchType := BranchType(ctx)
-	return branchType == TypeTCC || branchType == TypeSagaAnnotation || valueFrom(ctx).inTry
+	return branchType == TypeTCC || branchType == TypeSagaAnnotation || InFencedTry(ctx)
+}
+
+// InFencedTry reports whether ctx works for a try whose transaction a fence has hidden with [Settling]. That includes a Run
+// or a service that the try calls.
+func InFencedTry(ctx context.Context) bool { return valueFrom(ctx).inTry }
+
+// WithFencedTry makes [InFencedTry] true for the context of a Run or a service that a fenced try calls. The SDK calls it.
+func WithFencedTry(ctx context.Context) context.Context {
+	c := valueFrom(ctx)
+	c.inTry = true
+	return withValue(ctx, c)
 }
 
 // Owner returns the XID of the transaction on whose behalf ctx works: the XID that ctx carries, or else the XID that

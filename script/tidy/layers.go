@@ -249,7 +249,7 @@ func Packages() []Package {
 		{"client/internal/carrytest", false, "the tests of receipts that every framework's filters must pass", []string{"client/carry"}},
 		{"client/gin", false, "carries the transaction into gin's handlers; a module of its own", []string{"client/http"}},
 		{"client/rocketmq", false, "messages of RocketMQ as branches of a global transaction; a module of its own",
-			[]string{"client", "client/carry", "client/internal/remoting", "rm/tcc", "internal/sqlctx"}},
+			[]string{"client", "client/carry", "client/internal/remoting", "rm/action", "rm/tcc", "internal/sqlctx"}},
 		{"client/dubbomq/internal/isolated", false, "tests transactions across two networks that share only a broker", nil},
 		{"client/internal/remoting", false, "requests to RocketMQ's brokers and name servers; sends and receives for calls and relays", []string{"internal/certs"}},
 		{"client/rocketmq/internal/tunnel", false, "connections over messages that may be lost, repeated or reordered", nil},
