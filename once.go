@@ -38,7 +38,12 @@ type Once[T any] struct {
 	app   *App
 	table *oncetable.Table
 	cfg   OnceConfig
+	// optional lists the fields of T that JSON omits if they are empty.
+	optional string
 }
+
+// maxOptionalFields limits Once.optional, in bytes, because each key stores it.
+const maxOptionalFields = 2000
 
 // OnceConfig holds the settings of [SetupOnceWith].
 type OnceConfig struct {
@@ -75,19 +80,20 @@ func SetupOnceWith[T any](ctx context.Context, app *App, db *sql.DB, cfg OnceCon
 	if err != nil {
 		return nil, fmt.Errorf("set up Once %q: %w", cfg.Options.Name, err)
 	}
-	return &Once[T]{app: app, table: table, cfg: cfg}, nil
+	optional := exactjson.OptionalFields(reflect.TypeFor[T](), maxOptionalFields)
+	return &Once[T]{app: app, table: table, cfg: cfg, optional: optional}, nil
 }
 
 // Run calls fn in a global transaction, as [App.Run] does, unless a transaction with this key has committed. In that
 // case it returns the stored result. If another call with the key is running, in any replica, Run waits for its outcome.
 // After a rollback, the key is free again.
 //
-// So it is safe to call Run again after an error, including [ErrOutcomeUnknown]. If the other call is still undecided
+// So it is safe to call Run again after an error, including [ErrOutcomeUnknown]. If the other call has not ended
 // after the transaction's timeout, the error matches [ErrLockConflict].
 //
-// Do not call again after [ErrHeuristic]. Under AT, the key of a transaction that the coordinator has lost fails with that
-// error until an operator has repaired it. Under XA, or if the store has lost only a part of the transaction, the key can
-// be free although work of a called service remains.
+// Do not call again after [ErrHeuristic]. If the coordinator has lost a transaction that still holds its key, the key fails
+// with that error until an operator has repaired it. But a key whose own branch was rolled back is free, although lost work
+// of a called service may remain.
 //
 // The key is UTF-8 of 1 to [MaxOnceKey] bytes, and compares exactly. It also becomes the transaction's business key. The
 // result is stored as JSON, and every caller gets the decoded value. A result that would not come back equal rolls back.
@@ -106,26 +112,26 @@ func (o *Once[T]) RunWith(ctx context.Context, key, fingerprint string, fn func(
 	if key == "" || len(key) > MaxOnceKey || !utf8.ValidString(key) {
 		return result, fmt.Errorf("run %q once: the key %.40q has %d bytes; want UTF-8 of 1 to %d bytes", name, key, len(key), MaxOnceKey)
 	}
-	entry := o.table.Entry(name, key, fingerprint)
+	entry := o.table.Entry(name, key, fingerprint, o.optional)
 	defer entry.Close()
 	giveUp := time.Now().Add(cmp.Or(o.cfg.Options.Timeout, o.app.timeout))
 	for round := 0; ; round++ {
-		stored, err := entry.Attempt(ctx, giveUp, func() ([]byte, error) { return o.runIfFree(ctx, key, entry, fn) })
+		stored, err := entry.Attempt(ctx, giveUp, func() (oncetable.Result, error) { return o.runIfFree(ctx, key, entry, fn) })
 		if errors.Is(err, oncetable.ErrLost) {
 			return result, fmt.Errorf("%w: %w", ErrHeuristic, err)
 		}
 		if err != nil {
 			return result, err
 		}
-		if stored != nil {
+		if stored.JSON != nil {
 			var decoded T
-			if err := exactjson.Decode(stored, &decoded); err != nil {
+			if err := exactjson.Decode(stored.JSON, stored.Optional, &decoded); err != nil {
 				return result, fmt.Errorf("run %q once: the key %q has committed, but its stored result does not fit the type %T: %w", name, key, result, err)
 			}
 			return decoded, nil
 		}
 		if !time.Now().Before(giveUp) {
-			return result, fmt.Errorf("run %q once: %w: another call with the key %q is still undecided; call again later", name, ErrLockConflict, key)
+			return result, fmt.Errorf("run %q once: %w: another call with the key %q has not ended yet; call again later", name, ErrLockConflict, key)
 		}
 		if err := sleep.For(ctx, backoff.Delay(round, 2*time.Millisecond, 100*time.Millisecond)); err != nil {
 			return result, fmt.Errorf("run %q once: wait for another call with the key %q: %w", name, key, err)
@@ -133,9 +139,9 @@ func (o *Once[T]) RunWith(ctx context.Context, key, fingerprint string, fn func(
 	}
 }
 
-// runIfFree takes the key, calls fn and stores its result, all in one transaction. It returns the stored result, or nil
+// runIfFree takes the key, calls fn and stores its result, all in one transaction. It returns no result
 // if another call has taken the key first.
-func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.Entry, fn func(context.Context) (T, error)) (stored []byte, err error) {
+func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.Entry, fn func(context.Context) (T, error)) (stored oncetable.Result, err error) {
 	opts := o.cfg.Options
 	opts.BusinessKey = key
 	outer := xid.Active(ctx)
@@ -144,7 +150,7 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.En
 	}
 	ctx = inflight.WithoutAttempt(ctx) // The key makes a repeated call harmless.
 	err = o.app.RunWith(ctx, opts, func(ctx context.Context) error {
-		stored = nil
+		stored = oncetable.Result{}
 		if err := requireBranches(ctx); err != nil {
 			return fmt.Errorf("run %q once: %w", opts.Name, err)
 		}
@@ -162,14 +168,14 @@ func (o *Once[T]) runIfFree(ctx context.Context, key string, entry *oncetable.En
 		if err != nil {
 			return err
 		}
-		stored, err = encodeResult(result)
+		stored.JSON, err = encodeResult(result)
 		if err != nil {
 			return fmt.Errorf("run %q once: %w", opts.Name, err)
 		}
-		return entry.Store(ctx, expires, stored)
+		return entry.Store(ctx, expires, stored.JSON, xid.Active(ctx) == outer)
 	})
 	if errors.Is(err, errKeyTaken) {
-		return nil, nil
+		return oncetable.Result{}, nil
 	}
 	return stored, err
 }

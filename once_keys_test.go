@@ -63,6 +63,27 @@ func TestOnceNeverReturnsAChangedResult(t *testing.T) {
 	assert.ErrorContains(t, err, `it has ["Total"], which the type does not read`)
 }
 
+func TestOnceReadsAResultAfterAFieldWasRemoved(t *testing.T) {
+	s := ordersOnSQLite(t)
+	type after struct {
+		ID   int    `json:",omitempty"`
+		Note string `json:",omitempty"`
+	}
+	type before struct {
+		after
+		Gift bool
+	}
+	oldBuild, err := qiao.SetupOnce[before](t.Context(), s.App, s.db, "pay")
+	require.NoError(t, err)
+	_, err = oldBuild.Run(t.Context(), "order-1", func(context.Context) (before, error) { return before{after{ID: 7}, true}, nil })
+	require.NoError(t, err)
+	newBuild, err := qiao.SetupOnce[after](t.Context(), s.App, s.db, "pay")
+	require.NoError(t, err)
+	got, err := newBuild.RunWith(t.Context(), "order-1", "a request", func(context.Context) (after, error) { return after{}, errDeclined })
+	require.NoError(t, err)
+	assert.Equal(t, after{ID: 7}, got)
+}
+
 // digestOf returns the digest of a key of the transaction place-order.
 func digestOf(key string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte("11:place-order"+key)))

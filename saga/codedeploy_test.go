@@ -203,6 +203,44 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 	}
 }
 
+func TestAFieldMayBeRemovedBesideOptionalOnes(t *testing.T) {
+	type after struct {
+		Amount int    `json:",omitempty"`
+		Note   string `json:",omitempty"`
+	}
+	type before struct {
+		after
+		Gift bool
+	}
+	value := before{after{Amount: 70}, true}
+	for _, source := range []string{"input", "step", "nested step", "nested result"} {
+		synctest.Test(t, func(t *testing.T) {
+			log := sagalog.NewMemory()
+			old := deploy(t, log, source, value)
+			id := old.start()
+			require.NoError(t, old.Close(t.Context()))
+			require.NoError(t, old.Signal(t.Context(), id, "cancel", 0, saga.SignalOptions{}))
+			b := deploy(t, log, source, after{})
+			require.NoError(t, b.resume(t, id), source)
+			assert.Equal(t, []string{"{70 }"}, b.refunds, source)
+		})
+	}
+
+	log := sagalog.NewMemory()
+	oldBuild, newBuild := openEngine(t, saga.Config{Store: log}), openEngine(t, saga.Config{Store: log})
+	oldFlow := saga.Code("quote", "1", func(*saga.Context, int) (before, error) { return value, nil })
+	newFlow := saga.Code("quote", "1", func(*saga.Context, int) (after, error) { return after{}, nil })
+	require.NoError(t, oldBuild.Register(t.Context(), oldFlow))
+	require.NoError(t, newBuild.Register(t.Context(), newFlow))
+	_, err := oldFlow.Run(t.Context(), oldBuild, 0, saga.StartOptions{BusinessKey: "k"})
+	require.NoError(t, err)
+	repeat, err := newFlow.StartOnce(t.Context(), newBuild, "k", 0)
+	require.NoError(t, err)
+	result, err := repeat.Wait(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, value.after, result)
+}
+
 // audited encodes a JSON member that it does not decode again.
 type audited struct {
 	Amount int    `json:",omitempty"`

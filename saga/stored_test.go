@@ -42,7 +42,12 @@ func TestAStepIsNotCalledIfItsResultCannotBeStored(t *testing.T) {
 func TestAnUndoGetsTheResultThatTheLogHasRefused(t *testing.T) {
 	result := map[string]any{"item": 7}
 	_, undone, err := bookAndFail(t, result)
-	assert.ErrorContains(t, err, `the field ["item"]: the int in an any would come back as int64`)
+	assert.ErrorContains(t, err, `the field ["item"]: the int in an any would come back as int64; convert it to int64`)
+	assert.Equal(t, []map[string]any{result}, undone)
+
+	result["item"] = int64(7)
+	_, undone, err = bookAndFail(t, result)
+	assert.NotContains(t, err.Error(), "JSON")
 	assert.Equal(t, []map[string]any{result}, undone)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -213,7 +214,7 @@ func (s *share) Discard(unnoticed bool) {
 // outside of that branch. first is nil if the work is a local transaction that has no statement yet.
 func (c *conn) joinShare(ctx context.Context, xid string, opts driver.TxOptions, first *statement, explicit bool) (_ *part, err error) {
 	s := c.res.shareOf(ctx, !opts.ReadOnly)
-	if s == nil {
+	if s == nil || sqlctx.NeedsOwnBranch(ctx) {
 		return nil, nil
 	}
 	closed, lost := s.state()

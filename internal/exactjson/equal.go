@@ -89,7 +89,9 @@ func (c comparer) compareAny(want, got reflect.Value) error {
 	case !got.IsValid():
 		return errChanged
 	}
-	return fmt.Errorf("the %v in an any would come back as %v; declare its type, or store that type", want.Type(), got.Type())
+	// This includes an int. Code that reads it as an int would miss an int64. If it were restored as an int, code that
+	// expects an int64 would miss it, and so would differ between replicas of different releases.
+	return fmt.Errorf("the %v in an any would come back as %[2]v; convert it to %[2]v, or replace the any by a concrete type", want.Type(), got.Type())
 }
 
 func isNull(v reflect.Value) bool {
@@ -222,25 +224,46 @@ func (c comparer) traitsOf(t reflect.Type) traits {
 }
 
 // dataFields returns the fields of struct t, without those that are tagged json:"-", are empty or padding, are locks, or
-// hold the internal state of a protobuf message.
+// hold the internal state of generated code.
 func dataFields(t reflect.Type) (fields []reflect.StructField) {
-	isMessage := t.NumField() > 0 && t.Field(0).Type.Name() == "MessageState" && !t.Field(0).IsExported()
+	generated := isGenerated(t)
 	for f := range t.Fields() {
-		isLock := f.Type.PkgPath() == "sync" && f.Type.Name() != "Map"
-		if f.Tag.Get("json") != "-" && f.Name != "_" && f.Type.Size() > 0 && !isLock && (f.IsExported() || !isMessage) {
+		if f.Tag.Get("json") != "-" && f.Name != "_" && f.Type.Size() > 0 && !isLock(f) && (f.IsExported() || !generated) {
 			fields = append(fields, f)
 		}
 	}
 	return fields
 }
 
+// isGenerated reports whether struct t is a protobuf message, a model of ent, or the edges of such a model. Their
+// generators export all of the application's data, and keep only their own state in unexported fields.
+func isGenerated(t reflect.Type) bool {
+	for f := range t.Fields() {
+		switch {
+		case f.Name == "state" && f.Type.Name() == "MessageState",
+			f.Name == "selectValues" && f.Type.Name() == "SelectValues",
+			f.Name == "loadedTypes" && f.Type.Kind() == reflect.Array && strings.HasSuffix(t.Name(), "Edges"):
+			return true
+		}
+	}
+	return false
+}
+
+func isLock(f reflect.StructField) bool {
+	t := withoutPointer(f.Type)
+	return t.PkgPath() == "sync" && t.Name() != "Map"
+}
+
+func withoutPointer(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
+}
+
 // isHidden reports whether encoding/json ignores f. It does encode the exported fields of an unexported embedded struct.
 func isHidden(f reflect.StructField) bool {
-	t := f.Type
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	return !f.IsExported() && !(f.Anonymous && t.Kind() == reflect.Struct)
+	return !f.IsExported() && !(f.Anonymous && withoutPointer(f.Type).Kind() == reflect.Struct)
 }
 
 // fieldError is an error about the part of a value at a path such as Lines[2].Item.

@@ -117,12 +117,13 @@ func unstorable(t reflect.Type, reason error) error {
 	return fmt.Errorf("a value of type %v cannot be stored as JSON: %w", t, reason)
 }
 
-// Decode decodes the result of [Encode]. It fails as [Difference.Loss] does if the type has changed since.
-func Decode(data []byte, into any) error {
+// Decode decodes the result of [Encode]. It fails as [Difference.Loss] does if the type has changed since. optional is
+// the result of [OptionalFields] that was stored with data, or "".
+func Decode(data []byte, optional string, into any) error {
 	if err := Unmarshal(data, into); err != nil {
 		return err
 	}
-	return Diff(data, into).Loss()
+	return Diff(data, into).WithoutOptional(optional).Loss()
 }
 
 // DecodeForeign is like [Decode], for an object that was encoded from other types, such as a Java class. The receiver may

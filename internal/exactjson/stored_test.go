@@ -73,7 +73,7 @@ func comeBack[T any](t *testing.T, v T) (back T) {
 	require.NoError(t, err)
 	data, err := exactjson.Encode(v)
 	require.NoError(t, err)
-	require.NoError(t, exactjson.Decode(data, &back))
+	require.NoError(t, exactjson.Decode(data, "", &back))
 	return back
 }
 
@@ -114,8 +114,9 @@ func TestOrdinaryValuesComeBack(t *testing.T) {
 		Number json.Number
 		Done   func() `json:"-"`
 		cache  int    `json:"-"`
+		mu     *sync.RWMutex
 	}
-	assert.Empty(t, comeBack(t, &sparse{Empty: []int{}, Done: func() {}, cache: 1}).Empty)
+	assert.Empty(t, comeBack(t, &sparse{Empty: []int{}, Done: func() {}, cache: 1, mu: new(sync.RWMutex)}).Empty)
 
 	object, err := structpb.NewStruct(map[string]any{"a": 1})
 	require.NoError(t, err)
@@ -192,11 +193,67 @@ func TestDecodeRefusesAChangedType(t *testing.T) {
 	type stored = struct{ Amount, ID int64 }
 	data, err := exactjson.Encode(stored{500, 1<<53 + 1})
 	require.NoError(t, err)
-	assert.NoError(t, exactjson.Decode(data, new(struct{ Amount, ID, Added int64 })))
-	assert.NoError(t, exactjson.Decode(data, new(struct{ ID int64 })))
+	assert.NoError(t, exactjson.Decode(data, "", new(struct{ Amount, ID, Added int64 })))
+	assert.NoError(t, exactjson.Decode(data, "", new(struct{ ID int64 })))
 	for _, into := range []any{new(struct{ Cents, ID int64 }), new(struct{ Price stored }), new(struct{ Amount, ID float64 }), new(priced)} {
-		assert.ErrorIs(t, exactjson.Decode(data, into), exactjson.ErrLoss, "%T", into)
+		assert.ErrorIs(t, exactjson.Decode(data, "", into), exactjson.ErrLoss, "%T", into)
 	}
+}
+
+func TestDecodeTellsARemovedFieldFromARenamedOne(t *testing.T) {
+	type line struct {
+		Note string    `json:"note,omitempty"`
+		Sent time.Time `json:",omitzero"`
+	}
+	type giftLine struct {
+		line
+		Gift bool `json:"gift,omitempty"`
+	}
+	type stored struct{ Lines []giftLine }
+	data, err := exactjson.Encode(stored{[]giftLine{{Gift: true}}})
+	require.NoError(t, err)
+	optional := exactjson.OptionalFields(reflect.TypeFor[stored](), 100)
+	assert.Equal(t, "lines.gift,lines.note,lines.sent", optional)
+
+	type removed struct{ Lines []line }
+	assert.NoError(t, exactjson.Decode(data, optional, new(removed)))
+	assert.ErrorIs(t, exactjson.Decode(data, "", new(removed)), exactjson.ErrLoss, "without the list, it may be a rename")
+
+	type renamed struct {
+		line
+		Present bool `json:"present,omitempty"`
+	}
+	type unexported struct {
+		line
+		gift bool
+	}
+	assert.ErrorContains(t, exactjson.Decode(data, optional, new(struct{ Lines []renamed })), `lacks ["Lines.present"]`)
+	assert.ErrorIs(t, exactjson.Decode(data, optional, &struct{ Lines []unexported }{[]unexported{{gift: false}}}), exactjson.ErrLoss)
+
+	for maxBytes, want := range map[int]string{-5: "", 9: "", 10: "lines.gift", 31: "lines.gift,lines.note", 32: optional} {
+		assert.Equal(t, want, exactjson.OptionalFields(reflect.TypeFor[stored](), maxBytes))
+	}
+}
+
+// SelectValues, entOrder and entOrderEdges have the form of ent's generated code.
+type SelectValues map[string]any
+
+type entOrder struct {
+	ID           int           `json:"id,omitempty"`
+	Edges        entOrderEdges `json:"edges"`
+	userOrders   *int
+	selectValues SelectValues
+}
+
+type entOrderEdges struct {
+	Parts       []*entOrder `json:"parts,omitempty"`
+	loadedTypes [1]bool
+}
+
+func TestAModelOfEntComesBackWithoutItsInternalState(t *testing.T) {
+	parts := []*entOrder{{ID: 2}}
+	loaded := &entOrder{ID: 1, Edges: entOrderEdges{parts, [1]bool{true}}, userOrders: new(7), selectValues: SelectValues{}}
+	assert.Equal(t, &entOrder{ID: 1, Edges: entOrderEdges{Parts: parts}}, comeBack(t, loaded))
 }
 
 // document has a place for each kind of value that the property test draws.
@@ -238,7 +295,7 @@ func TestEncodeAcceptsAValueIfAndOnlyIfItComesBackEqual(t *testing.T) {
 		plain, err := exactjson.Marshal(want)
 		require.NoError(t, err)
 		var got document
-		require.NoError(t, exactjson.Decode(plain, &got), "seed %d", seed)
+		require.NoError(t, exactjson.Decode(plain, "", &got), "seed %d", seed)
 
 		data, err := exactjson.Encode(want)
 		require.Equal(t, reflect.DeepEqual(want, got), err == nil, "seed %d: %v", seed, err)

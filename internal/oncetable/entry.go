@@ -48,18 +48,29 @@ type Entry struct {
 	claim []byte
 	// label names the key in errors.
 	label string
+	// opened is when the call began.
+	opened time.Time
 	// lostSince is when the key began to look lost, or zero.
 	lostSince time.Time
 }
 
-// Entry returns the entry for a key of the named transaction. key must be valid UTF-8, and fingerprint may be empty. The
-// caller must close the entry.
-func (t *Table) Entry(name, key, fingerprint string) *Entry {
-	e := &Entry{table: t, digest: hash(fmt.Sprintf("%d:%s%s", len(name), name, key)), label: fmt.Sprintf("%q of %q", key, name)}
-	claim := []string{name, key}
+// Result is a key's stored result. JSON is nil if there is none yet.
+type Result struct {
+	JSON []byte
+	// Optional lists the fields that the writer's type omits if they are empty.
+	Optional string
+}
+
+// Entry returns the entry for a key of the named transaction. key must be valid UTF-8. fingerprint and optional (see
+// Result) may be empty. The caller must close the entry.
+func (t *Table) Entry(name, key, fingerprint, optional string) *Entry {
+	e := &Entry{table: t, digest: hash(fmt.Sprintf("%d:%s%s", len(name), name, key)), label: fmt.Sprintf("%q of %q", key, name), opened: time.Now()}
 	if fingerprint != "" {
 		e.fingerprint = hash(fingerprint)
-		claim = append(claim, e.fingerprint)
+	}
+	claim := []string{name, key, e.fingerprint, optional}
+	for len(claim) > 2 && claim[len(claim)-1] == "" {
+		claim = claim[:len(claim)-1]
 	}
 	e.claim, _ = json.Marshal(claim) // Strings always encode.
 	e.queue = t.join(e.digest)
@@ -85,8 +96,26 @@ type keyState struct {
 	// owner and fingerprint are those of the claim.
 	owner, fingerprint string
 	fate               fate
-	// result is nil unless the owner has committed, or is the reader's own transaction.
-	result []byte
+	// result has no JSON unless the owner has committed, or is the reader's own transaction.
+	result Result
+}
+
+// parseClaim takes the fingerprint and the optional fields from the body of a claim.
+func (s *keyState) parseClaim(body []byte) error {
+	var claim [4]string
+	if err := json.Unmarshal(body, &claim); err != nil {
+		return fmt.Errorf("its claim in qiao_once is damaged: %w", err)
+	}
+	s.fingerprint, s.result.Optional = claim[2], claim[3]
+	return nil
+}
+
+// resultOf follows rule 5 of the package comment.
+func (e *Entry) resultOf(s keyState) (Result, error) {
+	if s.result.JSON != nil && s.fingerprint != "" && e.fingerprint != "" && s.fingerprint != e.fingerprint {
+		return Result{}, fmt.Errorf("the key %s: %w", e.label, ErrKeyReused)
+	}
+	return s.result, nil
 }
 
 // read follows the rules 1 to 4 of the package comment. It does not wait for a decision.
@@ -95,7 +124,7 @@ func (e *Entry) read(ctx context.Context) (keyState, error) {
 	ctx = ifDecided(ctx)
 	e.forwarded = false
 	s, err := e.readClaim(ctx)
-	if s.owner == forwardingXID {
+	if err == nil && s.owner == forwardingXID {
 		e.forwarded = true
 		s, err = e.readClaim(ctx)
 	}
@@ -118,10 +147,13 @@ func (e *Entry) read(ctx context.Context) (keyState, error) {
 		}
 	}
 	const query = "SELECT body FROM qiao_once WHERE digest = ? AND part = ? AND xid = ?"
-	err = e.table.pool.ScanRow(ctx, query, []any{e.place(), resultPart, s.owner}, &s.result)
-	if errors.Is(err, sql.ErrNoRows) { // Under XA, the branch with the result commits after the claim.
-		return s, nil
+	err = e.table.pool.ScanRow(ctx, query, []any{e.place(), resultPart, s.owner}, &s.result.JSON)
+	if !errors.Is(err, sql.ErrNoRows) {
+		return s, err
 	}
+	// Under XA, the result is in another branch, which commits after the claim unless the transaction is lost.
+	status, err := e.table.status(ctx, s.owner)
+	s.fate = fateOf(status)
 	return s, err
 }
 
@@ -138,12 +170,8 @@ func (e *Entry) readClaim(ctx context.Context) (s keyState, err error) {
 	case expires <= time.Now().UnixMilli():
 		return keyState{}, ignoreContention(e.table.delete(ctx, []string{e.place()}))
 	}
-	var claim [3]string // the name, the key and the fingerprint
-	if err := json.Unmarshal(body, &claim); err != nil {
-		return keyState{}, fmt.Errorf("the claim %s in qiao_once is damaged: %w", e.place(), err)
-	}
-	s.fingerprint = claim[2]
-	return s, nil
+	err = s.parseClaim(body)
+	return s, err
 }
 
 // Take inserts the claim in the transaction of ctx. It returns false if another caller was faster.
@@ -186,33 +214,37 @@ func (e *Entry) forward(ctx context.Context, expires time.Time) error {
 	return err
 }
 
-// OwnResult returns the result that the transaction of ctx has stored, or nil. It reads inside that transaction, because
+// OwnResult returns the result that the transaction of ctx has stored, if any. It reads inside that transaction, because
 // no other session sees the rows of an XA branch.
-func (e *Entry) OwnResult(ctx context.Context) ([]byte, error) {
+func (e *Entry) OwnResult(ctx context.Context) (Result, error) {
 	const query = "SELECT c.body, r.body FROM qiao_once c JOIN qiao_once r ON r.digest = c.digest AND r.xid = c.xid " +
 		"WHERE c.digest = ? AND c.xid = ? AND c.part = ? AND r.part = ?"
-	var body, result []byte
+	var body []byte
+	var s keyState
 	args := []any{e.place(), xid.Active(ctx), claimPart, resultPart}
-	err := e.table.pool.ScanRow(sqlctx.AllowDirty(sqlctx.Bookkeeping(ctx)), query, args, &body, &result)
+	err := e.table.pool.ScanRow(sqlctx.AllowDirty(sqlctx.Bookkeeping(ctx)), query, args, &body, &s.result.JSON)
 	if errors.Is(err, sql.ErrNoRows) {
-		return nil, nil
+		return Result{}, nil
 	}
-	var claim [3]string // the name, the key and the fingerprint
 	if err == nil {
-		err = json.Unmarshal(body, &claim)
-	}
-	if err == nil && claim[2] != "" && e.fingerprint != "" && claim[2] != e.fingerprint {
-		err = ErrKeyReused
+		err = s.parseClaim(body)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the key %s: %w", e.label, err)
+		return Result{}, fmt.Errorf("read the key %s: %w", e.label, err)
 	}
-	return result, nil
+	return e.resultOf(s)
 }
 
-// Store inserts the result in the transaction of ctx, which has taken the key.
-func (e *Entry) Store(ctx context.Context, expires time.Time, result []byte) error {
-	if err := e.insert(ctx, e.place(), resultPart, xid.Active(ctx), result, expires); err != nil {
+// Store inserts the result in the transaction of ctx, which has taken the key. joined is true if that transaction
+// continues after the call, and may need OwnResult.
+func (e *Entry) Store(ctx context.Context, expires time.Time, result []byte, joined bool) error {
+	var err error
+	if e.table.underXA && !joined {
+		err = e.insertLast(ctx, expires, result)
+	} else {
+		err = e.insert(ctx, e.place(), resultPart, xid.Active(ctx), result, expires)
+	}
+	if err != nil {
 		return fmt.Errorf("store the result of the key %s: %w", e.label, err)
 	}
 	return nil

@@ -11,7 +11,16 @@ import (
 )
 
 // A claim without a global lock has not always committed, because the coordinator's store may have lost the transaction
-// together with its locks. Under AT, such a claim still has its undo record.
+// together with its locks. The store may also have lost a decision to commit before all branches have heard of it. A repeat
+// must report neither as a success, so it needs a sign that the last branch has committed:
+//
+//   - Under AT, the claim's undo record is gone. The coordinator commits AT branches after all others.
+//   - Under XA, the result is visible. It has a branch of its own, and the coordinator commits in the order of registration.
+//     That proves nothing about the later branches of a transaction that the call has joined, or with parallel-branches.
+//
+// A lost transaction whose claim was rolled back leaves its key free. Under XA, that happens when the function fails or its
+// process dies, because the database then drops the unprepared branch before anybody knows of the loss. That transaction
+// can never commit, so the next call is still the only one that does.
 
 // lostPatience is how long a key must look lost before a call fails. A Java service deletes the undo records of a commit
 // about a second after Seata's coordinator has forgotten it.

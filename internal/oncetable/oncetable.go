@@ -1,6 +1,6 @@
 // Package oncetable keeps the keys and results of qiao.Once in the table qiao_once.
 //
-// A transaction inserts a claim for its key as its first branch, and the result as its last. A rollback deletes both. The
+// A transaction inserts a claim for its key before its work, and the result after it. A rollback deletes both. The
 // primary key admits only one claim, so only one transaction runs. Both rows are inserts, because a second XA branch could
 // not update the row of the first.
 //
@@ -13,9 +13,10 @@
 //	         and the key "7", that text is "5:order7". The short digest is the first 32 digits.
 //	part     0 for the claim, and 1 for the result.
 //	xid      The transaction that has inserted the row, or "short" in a forwarding row.
-//	body     UTF-8 JSON. A result has at most 64 KiB, with times in RFC 3339. A claim is ["<name>","<key>"], or
-//	         ["<name>","<key>","<fingerprint>"] with the SHA-256 of the caller's fingerprint in lower-case hex. Readers
-//	         ignore further elements.
+//	body     UTF-8 JSON. A result has at most 64 KiB, with times in RFC 3339. A claim is
+//	         ["<name>","<key>","<fingerprint>","<optional>"], and the last two elements may be empty or missing. The
+//	         fingerprint is the SHA-256 of the caller's, in lower-case hex. The last element lists the fields that a Go
+//	         result omits if they are empty (exactjson.OptionalFields). Readers ignore further elements.
 //	calls    1 at first. A reader of the claim increments it.
 //	expires  Milliseconds since 1970, the same in a claim and its result. From then on, anybody may delete the row.
 //
@@ -30,7 +31,8 @@
 //     look for that xid in undo_log. If it has a record, and the coordinator does not say that it commits, pause and start
 //     again, or fail if the coordinator has lost it. Then increment calls where digest, part and xid match. If that meets a
 //     lock or changes no row, pause and start again.
-//  4. Select the result with the claim's xid. If there is none, pause and start again: under XA, it commits after the claim.
+//  4. Select the result with the claim's xid. Under XA, it commits after the claim. So if there is none, pause and start
+//     again, or fail if the coordinator has lost that xid.
 //  5. If both the claim and the caller have a fingerprint, and they differ, refuse the call. Otherwise return the result.
 //
 // # Seata's coordinator

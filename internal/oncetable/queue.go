@@ -48,7 +48,7 @@ func (t *Table) leave(digest string) {
 // Attempt waits for the call's turn, and returns the key's result if its transaction has committed, or is that of ctx. If
 // the key is free, it returns the results of run, which must call Take and Store. It returns no result and no error if
 // the key is undecided, or if the turn has not come by the deadline. The caller should then pause, and try again.
-func (e *Entry) Attempt(ctx context.Context, deadline time.Time, run func() ([]byte, error)) ([]byte, error) {
+func (e *Entry) Attempt(ctx context.Context, deadline time.Time, run func() (Result, error)) (Result, error) {
 	asked := time.Now()
 	timeout := time.NewTimer(deadline.Sub(asked))
 	defer timeout.Stop()
@@ -57,21 +57,22 @@ func (e *Entry) Attempt(ctx context.Context, deadline time.Time, run func() ([]b
 		e.hasTurn = true
 		defer e.endTurn()
 	case <-timeout.C:
-		return nil, nil
+		return Result{}, nil
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for another call with the key %s: %w", e.label, ctx.Err())
+		return Result{}, fmt.Errorf("wait for another call with the key %s: %w", e.label, ctx.Err())
 	}
 
 	s, err := e.stateSince(ctx, asked)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("read the key %s: %w", e.label, err)
+		return Result{}, fmt.Errorf("read the key %s: %w", e.label, err)
 	case s.free:
 		return run()
-	case s.result != nil && s.fingerprint != "" && e.fingerprint != "" && s.fingerprint != e.fingerprint:
-		return nil, fmt.Errorf("the key %s: %w", e.label, ErrKeyReused)
 	}
-	return s.result, e.checkLost(s)
+	if err := e.checkLost(s); err != nil {
+		return Result{}, err
+	}
+	return e.resultOf(s)
 }
 
 func (e *Entry) endTurn() {
@@ -84,7 +85,7 @@ func (e *Entry) endTurn() {
 // stateSince reads the key, unless another call has read it since the time asked. The caller must have the turn.
 func (e *Entry) stateSince(ctx context.Context, asked time.Time) (keyState, error) {
 	q, current := e.queue, xid.Active(ctx)
-	isRecent := q.readAt.After(asked) || q.latest.result == nil && time.Since(q.readAt) < minPollInterval
+	isRecent := q.readAt.After(asked) || q.latest.result.JSON == nil && time.Since(q.readAt) < minPollInterval
 	if isRecent && q.latest.owner != current {
 		return q.latest, nil
 	}

@@ -10,6 +10,7 @@ type (
 	callbackKey     struct{}
 	compensationKey struct{}
 	dirtyKey        struct{}
+	ownBranchKey    struct{}
 )
 
 // WithGlobalLocks returns a context that overrides datasource.Config.GlobalLocks for
@@ -51,6 +52,15 @@ func AllowDirty(ctx context.Context) context.Context { return context.WithValue(
 
 // AllowsDirty reports whether ctx was marked by AllowDirty.
 func AllowsDirty(ctx context.Context) bool { return ctx.Value(dirtyKey{}) != nil }
+
+// InOwnBranch returns a context whose statements do not join the XA branch that their function shares. Each one
+// registers a new branch, which the coordinator commits after the earlier ones.
+func InOwnBranch(ctx context.Context) context.Context {
+	return context.WithValue(ctx, ownBranchKey{}, true)
+}
+
+// NeedsOwnBranch reports whether ctx was marked by InOwnBranch.
+func NeedsOwnBranch(ctx context.Context) bool { return ctx.Value(ownBranchKey{}) != nil }
 
 // Bookkeeping returns a context for statements on Qiao's own tables. These
 // statements are exempt from LockReads, and from strict mode, which refuses writes

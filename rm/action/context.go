@@ -28,7 +28,13 @@ const (
 	keyCancel  = "sys::rollback"
 	// keyArgument holds an argument that is not a JSON object, such as a number. This key is Qiao's addition.
 	keyArgument = "qiao::argument"
+	// keyOptional is beside the action context, and holds the result of exactjson.OptionalFields for the argument.
+	keyOptional = "qiao::optional"
 )
+
+// optionalRoom is the size in bytes up to which keyOptional may fill the application data. Seata's tables hold 2,000
+// characters, and the form for a failed try adds escapes.
+const optionalRoom = 1200
 
 // reservedNames lists the names that an argument's fields must not have.
 var reservedNames = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, keyConfirm, keyCancel, keyArgument}
@@ -93,6 +99,10 @@ func Encode(env Environment, arg any) (string, error) {
 		data = append(data, ',')
 	}
 	data = append(data, argJSON[1:]...) // without its opening brace
+	if optional := exactjson.OptionalFields(reflect.TypeOf(arg), optionalRoom-len(data)); optional != "" {
+		quoted, _ := json.Marshal(optional) // A string always encodes.
+		data = slices.Concat(data, []byte(`,"`+keyOptional+`":`), quoted)
+	}
 	return string(append(data, '}')), nil
 }
 
@@ -133,23 +143,30 @@ type Context json.RawMessage
 // Parse extracts the action context from a branch's application data, which Encode or a Java participant has written.
 // It returns a nil Context if the data is empty or has no action context.
 func Parse(data string) (Context, error) {
+	c, _, err := parse(data)
+	return c, err
+}
+
+// parse is like Parse, and also returns the value of keyOptional.
+func parse(data string) (c Context, optional string, err error) {
 	if data == "" {
-		return nil, nil
+		return nil, "", nil
 	}
 	var outer struct {
 		ActionContext json.RawMessage `json:"actionContext"`
+		Optional      string          `json:"qiao::optional"`
 	}
 	if err := json.Unmarshal([]byte(data), &outer); err != nil {
-		return nil, fmt.Errorf("application data of the branch: %w", err)
+		return nil, "", fmt.Errorf("application data of the branch: %w", err)
 	}
 	raw := outer.ActionContext
 	switch {
 	case len(raw) == 0 || bytes.Equal(raw, []byte("null")):
-		return nil, nil
+		return nil, "", nil
 	case raw[0] != '{':
-		return nil, errors.New("action context of the branch: it is no JSON object")
+		return nil, "", errors.New("action context of the branch: it is no JSON object")
 	default:
-		return Context(raw), nil
+		return Context(raw), outer.Optional, nil
 	}
 }
 
@@ -186,7 +203,10 @@ func (c Context) Started() time.Time {
 //
 // When a Java participant adds a value during its try, it stores anything but a simple value as a string that contains
 // JSON. Decode parses such a string if the field's type requires it (see package exactjson).
-func Decode[T any](c Context) (arg T, err error) {
+func Decode[T any](c Context) (arg T, err error) { return decode[T](c, "") }
+
+// decode is like Decode, for a context that was stored with a list of optional fields.
+func decode[T any](c Context, optional string) (arg T, err error) {
 	if c == nil {
 		return arg, nil
 	}
@@ -194,11 +214,12 @@ func Decode[T any](c Context) (arg T, err error) {
 	if err != nil {
 		return arg, fmt.Errorf("action context of the branch: %w", err)
 	}
-	decode := exactjson.DecodeForeign
 	if writtenByQiao(entries) {
-		decode = exactjson.Decode
+		err = exactjson.Decode(argument(entries), optional, &arg)
+	} else {
+		err = exactjson.DecodeForeign(argument(entries), &arg)
 	}
-	if err := decode(argument(entries), &arg); err != nil {
+	if err != nil {
 		var zero T
 		return zero, fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}

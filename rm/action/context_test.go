@@ -2,6 +2,7 @@ package action_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -54,6 +55,33 @@ func TestPhaseTwoWaitsForABuildThatReadsItsArgument(t *testing.T) {
 	}
 	_, err = confirm[struct{ Price payment }](t, fromGo)
 	assert.Error(t, err, "the field has moved")
+}
+
+func TestPhaseTwoRunsAfterAFieldWasRemovedBesideOptionalOnes(t *testing.T) {
+	type payment struct {
+		Amount int    `json:"amount,omitempty"`
+		Note   string `json:"note,omitempty"`
+	}
+	type withCoupon struct {
+		payment
+		Coupon string `json:"coupon,omitempty"`
+	}
+	type renamed struct {
+		payment
+		Voucher string `json:"voucher,omitempty"`
+	}
+	env := action.Environment{Action: "pay", Try: "try", Cancel: "cancel"}
+	data, err := action.Encode(env, withCoupon{payment{Amount: 500}, "spring"})
+	require.NoError(t, err)
+	arg, err := confirm[payment](t, data)
+	require.NoError(t, err)
+	assert.Equal(t, &payment{Amount: 500}, arg)
+	_, err = confirm[renamed](t, data)
+	assert.ErrorContains(t, err, `lacks ["voucher"]`)
+
+	data, err = action.Encode(env, payment{Note: strings.Repeat("a", 1500)})
+	require.NoError(t, err)
+	assert.NotContains(t, data, "qiao::optional", "a large argument needs the room in Seata's tables")
 }
 
 // Java omits null fields, and Go need not declare all fields of a Java class.

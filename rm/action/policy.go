@@ -52,11 +52,11 @@ func (p Policy) Validate() error {
 func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Context, T) error) error {
 	cancelOnly, tryFailed := ext.ParseCancelOnly(b.ApplicationData)
 	b.ApplicationData = cancelOnly.Data
-	c, err := Parse(b.ApplicationData)
+	c, optional, err := parse(b.ApplicationData)
 	if err != nil {
 		return err
 	}
-	arg, err := Decode[T](c)
+	arg, err := decode[T](c, optional)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func (r *run) succeed(ctx context.Context) error {
 	i := r.inst
 	i.Status = machine.Succeeded
 	i.Failure = nil
-	i.EndParams = map[string]any{codeOut: r.out}
+	i.EndParams = r.endParams()
 	b := r.endBatch()
 	if undoFailed {
 		// Leave the retries to a notice, which is a task in the log that any node

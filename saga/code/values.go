@@ -24,9 +24,9 @@ import (
 // This file stops a saga whose code would misread a logged value, by the rule of exactjson.Difference.Loss. For example,
 // if Amount is renamed to Total, a logged {"Amount": 30} would otherwise lead to a refund of 0.
 //
-// Two cases need extra information in the log. A MarshalJSON method may write members that its type never reads, so
+// Three cases need extra information in the log. A MarshalJSON method may write members that its type never reads, so
 // such members are listed with the value. A signal is encoded by its sender, and may never have matched the receiver's
-// type, so a wait logs the fields that it reads.
+// type, so a wait logs the fields that it reads. An empty field with omitempty would look new, so such fields are listed too.
 
 // Keys in the input and output of a row. A stored row may lack them.
 const (
@@ -37,6 +37,8 @@ const (
 	keyUnreadable = "unreadable"
 	// keyWriteOnly lists the members of an input or result that its type did not read back when it was logged.
 	keyWriteOnly = "writeOnly"
+	// keyOptional holds the result of exactjson.OptionalFields for the type of an input or result.
+	keyOptional = "optional"
 )
 
 // maxFieldsLength is the maximum length of the value under keyFields, in bytes.
@@ -45,6 +47,13 @@ const maxFieldsLength = 4000
 // fieldsOf returns the JSON field names of t as a comma-separated list, truncated to maxFieldsLength.
 func fieldsOf(t reflect.Type) string {
 	return clip.Bytes(strings.Join(exactjson.Fields(t), ","), maxFieldsLength)
+}
+
+// recordOptional adds the optional fields of t to params, if there are any.
+func recordOptional(params map[string]any, t reflect.Type) {
+	if optional := exactjson.OptionalFields(t, maxFieldsLength); optional != "" {
+		params[keyOptional] = optional
+	}
 }
 
 // mainPackage returns the import path of the main package, so that typeID can distinguish the main packages of
@@ -120,7 +129,7 @@ func describeValue(at history.Place) string {
 
 // checkValue checks that type t decodes an input or result that an earlier run has logged. It returns a ChangedError if
 // decoding fails, alters a value, or shows a renamed field. For data that is merely no longer read, it logs a warning.
-// params is the map that was logged with the value, which may list write-only members.
+// params is the map that was logged with the value, which may list write-only members and optional fields.
 func (r *run) checkValue(at history.Place, text string, t reflect.Type, params any) error {
 	d, err := r.e.diff(r.inst.ID, text, t)
 	if err != nil {
@@ -129,6 +138,8 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 	if writeOnly, listed := mapEntry[string](params, keyWriteOnly); listed {
 		d = d.WithoutWriteOnly(func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") })
 	}
+	optional, _ := mapEntry[string](params, keyOptional)
+	d = d.WithoutOptional(optional)
 	switch loss := d.Loss(); {
 	case loss != nil && looksRenamedOrMoved(d):
 		return r.renamedFieldError(at, t, d)
@@ -239,24 +250,44 @@ func (r *run) recordDecoding(cmd *command) {
 	case len(d.Unread) > 0 || exactjson.HasLossy(cmd.result):
 		out[keyWriteOnly] = unreadMembers(d)
 	}
+	if cmd.signal == "" {
+		recordOptional(out, cmd.result)
+	}
 	if r.Log().Takes(out) != nil {
+		delete(out, keyOptional)
 		delete(out, keyUnreadable)
 		delete(out, keyFields)
 		delete(out, keyWriteOnly)
 	}
 }
 
-// recordInputDecoding records the write-only members of a new instance's input, as recordDecoding does for a result.
+// recordInputDecoding records the write-only members and optional fields of a new instance's input, as recordDecoding does
+// for a result.
 func (e *Engine) recordInputDecoding(i *machine.Instance, in string, t reflect.Type) {
-	if t == nil || !exactjson.HasLossy(t) {
+	entries := len(i.StartParams)
+	recordOptional(i.StartParams, t)
+	if t != nil && exactjson.HasLossy(t) {
+		if d, err := e.diff(i.ID, in, t); err == nil {
+			i.StartParams[keyWriteOnly] = unreadMembers(d)
+		}
+	}
+	if len(i.StartParams) == entries {
 		return
 	}
-	if d, err := e.diff(i.ID, in, t); err == nil {
-		i.StartParams[keyWriteOnly] = unreadMembers(d)
-	}
 	if store, ok := e.Store.(sagalog.Checker); ok && store.Check(&machine.Batch{Insert: i}) != nil {
+		delete(i.StartParams, keyOptional)
 		delete(i.StartParams, keyWriteOnly)
 	}
+}
+
+// endParams returns the logged form of the saga's result.
+func (r *run) endParams() map[string]any {
+	params := map[string]any{codeOut: r.out}
+	recordOptional(params, r.program.Output)
+	if len(params) > 1 && r.Log().Takes(params) != nil {
+		delete(params, keyOptional)
+	}
+	return params
 }
 
 // unreadMembers returns the value to store under keyWriteOnly: the unread members of d, each followed by a comma.
@@ -271,7 +302,8 @@ func unreadMembers(d exactjson.Difference) string {
 // Result decodes the result of a saga that has succeeded.
 func (e *Engine) Result(s *driver.Saga, into any) error {
 	text, _ := s.Variables[codeOut].(string)
-	err := exactjson.Decode([]byte(text), into)
+	optional, _ := s.Variables[keyOptional].(string)
+	err := exactjson.Decode([]byte(text), optional, into)
 	if errors.Is(err, exactjson.ErrLoss) {
 		name, version, _ := strings.Cut(s.Machine, "@")
 		return &ChangedError{Saga: s.ID, Flow: name, Version: version, Reason: "its logged result: " + err.Error()}
