@@ -235,6 +235,33 @@ func TestDecodeTellsARemovedFieldFromARenamedOne(t *testing.T) {
 	}
 }
 
+func TestOnlyTypesThatCannotChangeArePlain(t *testing.T) {
+	type order struct {
+		ID    uint64 `json:"id,omitempty"`
+		At    time.Time
+		Lines []cents
+		Note  string
+	}
+	require.True(t, exactjson.IsPlain(reflect.TypeFor[*order]()))
+	value := order{ID: math.MaxUint64, At: time.Now(), Lines: []cents{{1}}, Note: "\ufffd"}
+	want, err := exactjson.EncodeDynamic(value)
+	require.NoError(t, err)
+	got, err := exactjson.EncodePlain(value)
+	require.NoError(t, err)
+	assert.Equal(t, want, got)
+	_, err = exactjson.EncodePlain(order{Note: "\xff"})
+	assert.ErrorContains(t, err, "the field Note: it is not valid UTF-8")
+
+	type twice struct {
+		Total int `json:"Cents"`
+		Cents int
+	}
+	type tree []tree
+	for _, v := range []any{nil, itemID{}, twice{}, tree{}, priced{}, []password{}, []any{}, struct{ cents }{}, new(*int), json.Number(""), 1i} {
+		assert.False(t, exactjson.IsPlain(reflect.TypeOf(v)), "%T", v)
+	}
+}
+
 // SelectValues, entOrder and entOrderEdges have the form of ent's generated code.
 type SelectValues map[string]any
 

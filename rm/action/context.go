@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"time"
 
@@ -75,7 +76,8 @@ func hostName() string {
 // Encode builds a branch's application data: {"actionContext":{...}}. It refuses an argument that would not reach phase two
 // unchanged, such as a struct with data in an unexported field.
 func Encode(env Environment, arg any) (string, error) {
-	argJSON, err := exactjson.EncodeDynamic(arg)
+	argType := argumentTypeOf(arg)
+	argJSON, err := argType.encode(arg)
 	if err != nil {
 		return "", fmt.Errorf("argument: %w", err)
 	}
@@ -99,8 +101,8 @@ func Encode(env Environment, arg any) (string, error) {
 		data = append(data, ',')
 	}
 	data = append(data, argJSON[1:]...) // without its opening brace
-	if optional := exactjson.OptionalFields(reflect.TypeOf(arg), optionalRoom-len(data)); optional != "" {
-		quoted, _ := json.Marshal(optional) // A string always encodes.
+	if room := optionalRoom - len(data); argType.hasOptional && room > 0 {
+		quoted, _ := json.Marshal(exactjson.OptionalFields(reflect.TypeOf(arg), room)) // A string always encodes.
 		data = slices.Concat(data, []byte(`,"`+keyOptional+`":`), quoted)
 	}
 	return string(append(data, '}')), nil
@@ -210,20 +212,31 @@ func decode[T any](c Context, optional string) (arg T, err error) {
 	if c == nil {
 		return arg, nil
 	}
-	entries, err := c.Entries()
-	if err != nil {
-		return arg, fmt.Errorf("action context of the branch: %w", err)
-	}
-	if writtenByQiao(entries) {
-		err = exactjson.Decode(argument(entries), optional, &arg)
-	} else {
-		err = exactjson.DecodeForeign(argument(entries), &arg)
-	}
-	if err != nil {
+	if err := c.decodeInto(&arg, optional); err != nil {
 		var zero T
 		return zero, fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}
 	return arg, nil
+}
+
+// ownMetadata matches the start of a context that Encode has written for a Go action, up to the argument's first member.
+var ownMetadata = regexp.MustCompile(`^\{"action-start-time":-?\d+,"actionName":"[^"\\]*","host-name":"[^"\\]*",` +
+	`(?:"sys::commit":"confirm","sys::prepare":"try","sys::rollback":"cancel"|"sys::prepare":"call","sys::rollback":"compensate"),` +
+	`"useTCCFence":(?:true|false),`)
+
+func (c Context) decodeInto(arg any, optional string) error {
+	// This shortcut keeps the order of the members, so exactjson can compare texts instead of trees.
+	if metadata := ownMetadata.Find(c); metadata != nil && !bytes.Contains(c, []byte(keyArgument)) {
+		return exactjson.Decode(slices.Concat([]byte{'{'}, c[len(metadata):]), optional, arg)
+	}
+	entries, err := c.Entries()
+	if err != nil {
+		return err
+	}
+	if writtenByQiao(entries) {
+		return exactjson.Decode(argument(entries), optional, arg)
+	}
+	return exactjson.DecodeForeign(argument(entries), arg)
 }
 
 // writtenByQiao reports whether a Go action has encoded the context, and not a client of Seata's. Those store the names of

@@ -40,7 +40,7 @@ func TestPhaseTwoWaitsForABuildThatReadsItsArgument(t *testing.T) {
 		Note        string
 		Gift        bool
 	}
-	fromGo, err := action.Encode(action.Environment{Action: "pay", Fenced: true, Try: "try", Cancel: "cancel"}, payment{500})
+	fromGo, err := action.Encode(action.Environment{Action: "pay", Fenced: true, Try: "try", Confirm: "confirm", Cancel: "cancel"}, payment{500})
 	require.NoError(t, err)
 	const fromJava = `{"actionContext":{"amount":500,"action-start-time":1,"useTCCFence":true,"sys::prepare":"prepare","host-name":"a"}}`
 	for _, data := range []string{fromGo, fromJava} {

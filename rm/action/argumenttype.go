@@ -1,0 +1,31 @@
+package action
+
+import (
+	"reflect"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/exactjson"
+)
+
+// argumentType holds the facts about an argument's type that are too slow to derive for each try.
+type argumentType struct {
+	encode func(any) ([]byte, error)
+	// hasOptional is true if the type has a field that JSON omits when it is empty.
+	hasOptional bool
+}
+
+// argumentTypes maps a reflect.Type to its argumentType.
+var argumentTypes sync.Map
+
+func argumentTypeOf(arg any) argumentType {
+	t := reflect.TypeOf(arg)
+	if known, ok := argumentTypes.Load(t); ok {
+		return known.(argumentType)
+	}
+	found := argumentType{encode: exactjson.EncodeDynamic, hasOptional: exactjson.OptionalFields(t, optionalRoom) != ""}
+	if exactjson.IsPlain(t) {
+		found.encode = exactjson.EncodePlain
+	}
+	argumentTypes.Store(t, found)
+	return found
+}
