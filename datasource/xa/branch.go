@@ -114,11 +114,10 @@ func (r *registry) begin(tx *localTx, xid string, session sessionID) *branch {
 	return b
 }
 
-// find returns the branch that a phase-two request refers to, or nil. ranHere reports whether the branch's phase one
+// find returns the branch with the origin of a phase-two request, or nil. ranHere reports whether the branch's phase one
 // ran in this process. If ranHere is true and found is nil, the branch has failed or phase two has already finished it.
-func (r *registry) find(request rm.Branch) (found *branch, ranHere bool) {
-	o, ok := originOf(request.ApplicationData)
-	if !ok || o.Process != r.process {
+func (r *registry) find(o origin) (found *branch, ranHere bool) {
+	if o.Process != r.process {
 		return nil, false
 	}
 	r.mu.Lock()

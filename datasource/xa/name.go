@@ -44,8 +44,10 @@ func (n branchName) text(d schema.Dialect) string {
 // gid returns the PostgreSQL transaction identifier of the branch, in the format of pgjdbc
 // (org.postgresql.xa.RecoveredXid).
 func (n branchName) gid() string {
-	encode := base64.StdEncoding.EncodeToString
-	return fmt.Sprintf("%d_%s_%s", formatID, encode([]byte(n.xid)), encode([]byte(n.qualifier())))
+	gid := strconv.AppendInt(make([]byte, 0, 128), formatID, 10)
+	gid = base64.StdEncoding.AppendEncode(append(gid, '_'), []byte(n.xid))
+	gid = base64.StdEncoding.AppendEncode(append(gid, '_'), []byte(n.qualifier()))
+	return string(gid)
 }
 
 // nameOfGID parses the format that gid returns. ok is false for other prepared transactions.

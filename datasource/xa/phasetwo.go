@@ -78,7 +78,8 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action phaseTwoAction) (protocol.BranchStatus, error) {
 	n := branchName{request.XID, request.ID}
 	r.budget.Watch(r.failoverWatcher) // Keep watching the database for failovers.
-	b, ranHere := r.branches.find(request)
+	origin, _ := originOf(request.ApplicationData)
+	b, ranHere := r.branches.find(origin)
 	if b != nil && !r.awaitPhaseOne(ctx, b, action) {
 		return action.retryable, fmt.Errorf("%s %v: %w", action.verb, n, errPhaseOneRunning)
 	}
@@ -93,7 +94,7 @@ func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action ph
 		// Only PostgreSQL must have the branch. MySQL and MariaDB may forget a prepared branch that wrote nothing.
 		local.mustExist = firstAttempt && action.commit && r.cfg.Dialect == schema.PostgreSQL
 	}
-	status, err := r.finishOnPool(ctx, request, action, local)
+	status, err := r.finishOnPool(ctx, n, origin, action, local)
 	if err != nil {
 		return status, fmt.Errorf("%s %v: %w", action.verb, n, wrap.Unanswered(err))
 	}
@@ -234,16 +235,14 @@ func (r *Resource) localStateOf(b *branch, ranHere bool) localState {
 //
 // A branch that the database does not know counts as done only if the session of phase one was gone before the branch
 // was looked up. Only then is it certain that the branch is finished or will never be prepared.
-func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action phaseTwoAction, local localState) (status protocol.BranchStatus, err error) {
-	n := branchName{request.XID, request.ID}
-	origin, _ := originOf(request.ApplicationData)
+func (r *Resource) finishOnPool(ctx context.Context, n branchName, origin origin, action phaseTwoAction, local localState) (status protocol.BranchStatus, err error) {
 	deadline := time.Now().Add(heldWait)
 	status = action.retryable
 	err = r.borrow(ctx, func(s querier) error {
 		for {
 			// read the clock first, so that a paused process does not give up on a stale result
 			timedOut := time.Now().After(deadline)
-			presence, err := r.findOrigin(ctx, s, request, local)
+			presence, err := r.findOrigin(ctx, s, origin, local)
 			if err != nil {
 				return err
 			}
@@ -257,7 +256,7 @@ func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action p
 			done := err == nil
 			if notFound && !listed && presence == sessionGone {
 				// The branch is finished or will never be prepared, unless this server has not received it yet.
-				mayArriveLater := local.prepared && r.maybeOtherServer(ctx, s, request)
+				mayArriveLater := local.prepared && r.maybeOtherServer(ctx, s, origin)
 				done = !mayArriveLater
 			}
 			// Waiting helps only while the server may still notice that this process has closed the session. After a
@@ -276,7 +275,7 @@ func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action p
 				status = action.notFound
 				return err
 			case timedOut:
-				return r.killIfIdle(ctx, s, request, presence)
+				return r.killIfIdle(ctx, s, origin, presence)
 			}
 			if err := sleep.For(ctx, pollInterval); err != nil {
 				return fmt.Errorf("%w: %w", errStillAttached, err)
@@ -293,12 +292,11 @@ const detachWait = 300 * time.Millisecond
 
 // findOrigin reports whether the session of phase one still exists. It skips the query if the local state makes it
 // unnecessary. When it returns sessionGone, another session may safely finish the branch.
-func (r *Resource) findOrigin(ctx context.Context, s querier, request rm.Branch, local localState) (sessionPresence, error) {
+func (r *Resource) findOrigin(ctx context.Context, s querier, origin origin, local localState) (sessionPresence, error) {
 	if local.phaseOneOver {
 		return sessionGone, nil
 	}
-	origin, ok := originOf(request.ApplicationData)
-	if !ok {
+	if origin.Process == "" { // a branch of Java
 		return presenceUnknown, nil
 	}
 	presence, err := r.db.findSession(ctx, s, origin.sessionID)
@@ -313,8 +311,7 @@ func (r *Resource) findOrigin(ctx context.Context, s querier, request rm.Branch,
 
 // maybeOtherServer reports whether s may be connected to a different server than phase one was. Such a server may not
 // have received the branch yet.
-func (r *Resource) maybeOtherServer(ctx context.Context, s querier, request rm.Branch) bool {
-	origin, _ := originOf(request.ApplicationData)
+func (r *Resource) maybeOtherServer(ctx context.Context, s querier, origin origin) bool {
 	presence, err := r.db.findSession(ctx, s, origin.sessionID)
 	return err != nil || presence == presenceUnknown
 }
@@ -325,8 +322,8 @@ func (r *Resource) maybeOtherServer(ctx context.Context, s querier, request rm.B
 //
 // killIfIdle always returns an error that matches errStillAttached, so that the
 // coordinator retries the request.
-func (r *Resource) killIfIdle(ctx context.Context, s querier, request rm.Branch, presence sessionPresence) error {
-	if origin, ok := originOf(request.ApplicationData); ok && presence == sessionPresent {
+func (r *Resource) killIfIdle(ctx context.Context, s querier, origin origin, presence sessionPresence) error {
+	if presence == sessionPresent {
 		if err := r.db.killIfIdle(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
 			return fmt.Errorf("%w; end it: %w", errStillAttached, err)
 		}
@@ -366,8 +363,7 @@ func (r *Resource) isListed(ctx context.Context, s querier, n branchName) (bool,
 
 // ensureRolledBack rolls back a branch that may or may not have been prepared.
 func (r *Resource) ensureRolledBack(ctx context.Context, b *branch) error {
-	request := rm.Branch{XID: b.name.xid, ID: b.name.id, ApplicationData: b.origin.String()}
-	status, err := r.finishOnPool(ctx, request, rollbackAction, localState{sessionClosing: true})
+	status, err := r.finishOnPool(ctx, b.name, b.origin, rollbackAction, localState{sessionClosing: true})
 	if err != nil {
 		return err
 	}
