@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"sync/atomic"
 
 	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
@@ -29,17 +30,26 @@ func isAsync(next base.Invoker, inv base.Invocation) bool {
 // asyncReply is the reply of an asynchronous call.
 type asyncReply struct {
 	arrived chan common.CallbackResponse
+	// settled is set by the reply or by the end of the wait for it, whichever comes first.
+	settled atomic.Bool
 	// callback is the application's, and does nothing for a one-way call.
 	callback func(common.CallbackResponse)
 }
 
-// interceptReply makes dubbo-go deliver the reply of inv to the result, and not to the application.
+// interceptReply makes dubbo-go deliver the reply of inv to the result, and not to the application. A reply that comes
+// after await has given up goes straight to the application, which may be waiting for its callback.
 func interceptReply(inv *invocation.RPCInvocation) *asyncReply {
 	r := &asyncReply{arrived: make(chan common.CallbackResponse, 1), callback: func(common.CallbackResponse) {}}
 	if callback, ok := inv.CallBack().(func(common.CallbackResponse)); ok {
 		r.callback = callback
 	}
-	inv.SetCallBack(func(response common.CallbackResponse) { r.arrived <- response })
+	inv.SetCallBack(func(response common.CallbackResponse) {
+		if r.settled.Swap(true) {
+			r.callback(response)
+			return
+		}
+		r.arrived <- response
+	})
 	if inv.Reply() == nil {
 		inv.SetReply(new(any))
 	}
@@ -56,10 +66,13 @@ func (r *asyncReply) await(ctx context.Context) (answer result.Result, delivered
 	}
 	select {
 	case <-ctx.Done():
-		return &result.RPCResult{Err: fmt.Errorf("no reply to an asynchronous call: %w", context.Cause(ctx))}, nil
+		if !r.settled.Swap(true) {
+			return &result.RPCResult{Err: fmt.Errorf("no reply to an asynchronous call: %w", context.Cause(ctx))}, nil
+		}
+		delivered = <-r.arrived
 	case delivered = <-r.arrived:
-		return resultOf(delivered), delivered
 	}
+	return resultOf(delivered), delivered
 }
 
 // resultOf returns the result inside the argument of an asynchronous call's callback.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/common"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
@@ -69,6 +70,29 @@ func TestTheCommitWaitsForAsynchronousCalls(t *testing.T) {
 
 		require.NoError(t, order(tm.AcceptErrors(t.Context()), errStop), name)
 		assert.Equal(t, before+2, s.orders(), name)
+	}
+}
+
+// A program may wait for its callback, so the callback gets a reply that the transaction has stopped waiting for.
+func TestACallbackGetsItsReplyAfterARollback(t *testing.T) {
+	s := newShop(t, transports()[0])
+	started, rolledBack, answered := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	call := serveAsync(t, func(context.Context) error {
+		close(started)
+		<-rolledBack
+		return nil
+	})
+	err := s.q.Run(t.Context(), "order", func(ctx context.Context) error {
+		require.NoError(t, call(ctx, func(common.CallbackResponse) { close(answered) }))
+		<-started
+		return errStop
+	})
+	close(rolledBack)
+	require.ErrorIs(t, err, errStop)
+	select {
+	case <-answered:
+	case <-time.After(10 * time.Second):
+		t.Fatal("the callback was not called")
 	}
 }
 
