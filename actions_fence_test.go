@@ -88,6 +88,9 @@ func TestWhatAnActionMayDoWithoutTheFence(t *testing.T) {
 		} {
 			row := w.newRow(t)
 			phase := sequence(statement("SELECT n FROM account"), build(row))
+			if driver == "mysql" {
+				phase = sequence(phase, statement("DO RELEASE_LOCK('job')"))
+			}
 			assert.NoError(t, w.runToEnd(t, w.try(w.action(false, phase, phase, nothing)))(t.Context(), w.db), name)
 			assert.Equal(t, 2, w.balance(t, row), name)
 		}

@@ -5,7 +5,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -50,8 +49,15 @@ func (s *strictConnector) CheckActionWrite(ctx context.Context, conn meta.Querye
 
 // mayWrite judges by its keywords whether a text changes rows, or runs code that may do so.
 func (s *strictConnector) mayWrite(query string) bool {
-	opaqueVerbs := []string{"CALL", "DO", "EXECUTE", "TRUNCATE"}
-	return sqlparse.Writes(s.dialect, query) || slices.Contains(opaqueVerbs, sqlparse.Verb(s.dialect, query))
+	switch sqlparse.Verb(s.dialect, query) {
+	case "CALL", "EXECUTE", "TRUNCATE":
+		return true
+	case "DO": // On MySQL, it only evaluates expressions, as in DO RELEASE_LOCK('job').
+		if s.dialect == PostgreSQL {
+			return true
+		}
+	}
+	return sqlparse.Writes(s.dialect, query)
 }
 
 // refusedResult returns the result of a statement without rows that strict mode has kept from running.

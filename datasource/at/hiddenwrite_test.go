@@ -3,10 +3,14 @@ package at_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -45,7 +49,8 @@ func TestViewsThatCallAWritingFunction(t *testing.T) {
 	}
 	onMySQL(t, settings{}, accountWithFunctions(schema.MySQL, views...), func(t *testing.T, e *env) {
 		check(t, e)
-		check(t, e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE ON * TO USER")) // This user sees neither the views' queries nor the functions.
+		check(t, e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE ON * TO USER"))            // This user sees neither the views' queries nor the functions.
+		check(t, e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE, SHOW VIEW ON * TO USER")) // This user sees only the queries.
 	})
 	t.Run("PostgreSQL", func(t *testing.T) {
 		e := onPostgres(t, settings{asWritten: true}, accountWithFunctions(schema.PostgreSQL, views...)...)
@@ -56,6 +61,32 @@ func TestViewsThatCallAWritingFunction(t *testing.T) {
 			_, err := e.db.ExecContext(ctx, "SELECT * FROM fees")
 			return errors.Is(err, sqlparse.ErrUnsupported)
 		}, 10*time.Second, 100*time.Millisecond)
+	})
+}
+
+// On MySQL, the names in a function or view belong to its own database, not to the session's.
+func TestCodeInAnotherDatabaseIsInspected(t *testing.T) {
+	onMySQL(t, settings{}, nil, func(t *testing.T, e *env) {
+		own := strings.TrimSpace(e.dump("SELECT DATABASE()"))
+		other := own + "_other"
+		e.run("CREATE DATABASE " + other)
+		t.Cleanup(func() { e.run("DROP DATABASE " + other) })
+		conn, err := e.plain.Conn(t.Context())
+		require.NoError(t, err)
+		for _, statement := range slices.Concat([]string{"USE " + other}, accountWithFunctions(schema.MySQL), []string{
+			"CREATE VIEW charged AS SELECT charge(1) AS n", "CREATE VIEW fees AS SELECT fee(n) AS n FROM account",
+			"CREATE FUNCTION viewing() RETURNS INT DETERMINISTIC RETURN (SELECT n FROM charged)", "USE " + own,
+		}) {
+			_, err := conn.ExecContext(t.Context(), statement)
+			require.NoError(t, err, statement)
+		}
+		require.NoError(t, conn.Close())
+
+		ctx, _ := e.global()
+		for _, statement := range []string{"SELECT %s.charge(1)", "SELECT * FROM %s.charged", "SELECT %s.viewing()"} {
+			e.refuses(ctx, fmt.Sprintf(statement, other), "the function spend")
+		}
+		e.exec(ctx, "SELECT * FROM "+other+".fees")
 	})
 }
 
@@ -193,6 +224,8 @@ func TestTemporaryTablesServeOnlyAsScratchSpace(t *testing.T) {
 		if e.dialect == schema.PostgreSQL {
 			e.exec(t.Context(), "CREATE TEMP TABLE batch (id INT) ON COMMIT DELETE ROWS")
 			e.exec(ctx, "INSERT INTO batch VALUES (1)")
+			e.exec(ctx, "create local temp table\n pg_temp.\"Mixed\"(id INT)")
+			e.exec(ctx, "INSERT INTO \"Mixed\" VALUES (1)")
 		}
 		later, _ := e.global()
 		e.refuses(later, "INSERT INTO scratch VALUES (2)", "the temporary table scratch")

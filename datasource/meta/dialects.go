@@ -41,6 +41,8 @@ type catalogue struct {
 	bodiesQuery, allBodiesQuery string
 	// routineBodiesQuery is the query for the bodies of functions and procedures that WrittenTables uses.
 	routineBodiesQuery string
+	// resolvesInOwnSchema is set if the names in a routine's body belong to the routine's schema, whoever calls it.
+	resolvesInOwnSchema bool
 	// isSystem reports whether a table belongs to the database system itself.
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
 	// allFunctionsQuery returns, for each stored function, its name, whether it is
@@ -60,7 +62,7 @@ var catalogues = map[schema.Dialect]catalogue{
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery,
 		readOnlyRemedy: "if it only reads, or gives out numbers, declare it READS SQL DATA",
 		bodiesQuery:    mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
-		routineBodiesQuery: mysqlRoutineBodies,
+		routineBodiesQuery: mysqlRoutineBodies, resolvesInOwnSchema: true,
 	},
 	schema.PostgreSQL: {
 		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"regexp"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -48,7 +49,16 @@ func readMySQLFunction(ctx context.Context, conn Queryer, call sqlparse.Call) (f
 	if writes {
 		f.Writer = call.Name
 	}
+	qualify(f.Calls, call.Schema)
+	qualify(f.indirect, call.Schema)
 	return f, r.err
+}
+
+// qualify gives a schema to the calls that have none. MySQL resolves the names in a routine or view in its own database.
+func qualify(calls []sqlparse.Call, schemaName string) {
+	for i := range calls {
+		calls[i].Schema = cmp.Or(calls[i].Schema, schemaName)
+	}
 }
 
 // hideVerb turns the first keyword of a statement into an ordinary name.
@@ -60,13 +70,34 @@ func readMySQLRelation(ctx context.Context, conn Queryer, call sqlparse.Call) (f
 		return f, nil
 	}
 	rows, err := conn.Query(ctx, `SELECT view_definition FROM information_schema.views`+inTable, call.Schema, call.Name)
-	if len(rows) == 0 {
+	if err != nil || len(rows) == 0 {
 		return f, err
 	}
 	r := firstRow(rows)
+	query := r.text(0)
 	f.View = true
-	f.hidden = r.text(0) == "" || !f.addIndirect(schema.MySQL, r.text(0))
+	f.hidden = query == "" || !f.addIndirect(schema.MySQL, query)
+	qualify(f.indirect, call.Schema)
+	if !f.hidden {
+		f.hidden, err = callsUnlistedFunction(ctx, conn, query, f.indirect)
+	}
 	return f, cmp.Or(err, r.err)
+}
+
+// callsUnlistedFunction reports whether a view's query calls a stored function that the catalogue does not list, because
+// only the view's definer may execute it. In that query, the server quotes the names of stored functions but not of
+// built-in ones.
+func callsUnlistedFunction(ctx context.Context, conn Queryer, query string, calls []sqlparse.Call) (bool, error) {
+	for _, call := range calls {
+		if call.Relation || !strings.Contains(query, schema.MySQL.Quote(call.Name)+"(") {
+			continue
+		}
+		rows, err := conn.Query(ctx, mysqlFunctionsQuery, call.Schema, call.Name)
+		if err != nil || len(rows) == 0 {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 // readMySQLView implements catalogue.view: it returns the defining query of an updatable view.

@@ -29,7 +29,7 @@ var harmlessBuiltin = regexp.MustCompile(`^(` + strings.Join(strings.Fields(`
 	pg_notification_queue_usage pg_jit_available`), "|") + `)$`)
 
 // harmlessExtensions lists extensions whose compiled functions only compute, although not all are declared PARALLEL SAFE.
-var harmlessExtensions = strings.Fields(`uuid-ossp pgcrypto pg_trgm tablefunc intarray hstore ltree fuzzystrmatch unaccent isn xml2
+var harmlessExtensions = strings.Fields(`uuid-ossp pgcrypto pg_trgm tablefunc intarray hstore ltree fuzzystrmatch unaccent isn xml2 sslinfo
 	tsm_system_rows tsm_system_time pg_uuidv7 pgx_ulid vector postgis postgis_raster postgis_sfcgal pgrouting`)
 
 // postgresFunctionsQuery lists the functions with a given name. Its columns say whether the function is VOLATILE, built in,

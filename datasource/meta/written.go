@@ -34,6 +34,9 @@ func WrittenTables(ctx context.Context, conn Queryer, d schema.Dialect, text str
 		for _, row := range rows {
 			body := (&catalogueRow{values: row}).text(0)
 			moreTables, moreCalls, complete := sqlparse.TablesWrittenBy(d, body)
+			if catalogues[d].resolvesInOwnSchema {
+				qualify(moreCalls, calls[i].Schema)
+			}
 			tables = append(tables, moreTables...)
 			calls = append(calls, moreCalls...)
 			known = known && complete && body != ""

@@ -11,7 +11,7 @@ import (
 var (
 	// listStarts begin a list of relations, in which a comma is followed by another relation.
 	listStarts = []string{"FROM", "JOIN", "STRAIGHT_JOIN", "USING", "UPDATE"}
-	listEnds   = []string{"SELECT", "WHERE", "SET", "GROUP", "ORDER", "HAVING", "WINDOW", "LIMIT", "RETURNING", "VALUES", "WITH", "FOR"}
+	listEnds   = []string{"SELECT", "WHERE", "SET", "GROUP", "ORDER", "HAVING", "WINDOW", "LIMIT", "RETURNING", "VALUES"}
 	// relationPrefixes may stand between a keyword and its relation.
 	relationPrefixes = []string{"ONLY", "LATERAL", "IGNORE", "LOW_PRIORITY"}
 )
@@ -27,17 +27,17 @@ func (s *source) relations() (found []Call) {
 		expected = false
 		switch {
 		case s.punct(i, '('):
-			expected = wasExpected && !s.word(i-1, "USING") // USING (id) lists columns.
+			expected = wasExpected && !s.beginsJoinColumns(i)
 			inList = append(inList, expected)
 		case s.punct(i, ')'):
 			inList = inList[:max(top, 1)]
 		case s.punct(i, ','):
 			expected = inList[top]
 		case s.punct(i-1, '.'): // This is a name, even if it is spelled like a keyword.
-		case s.punct(i, ';'), s.isOneOf(i, listEnds):
+		case s.endsRelations(i):
 			inList[top] = false
 		case s.isOneOf(i, listStarts):
-			// FOR UPDATE, ON DUPLICATE KEY UPDATE and IS DISTINCT FROM name no relation.
+			// FOR UPDATE, FOR JOIN, ON DUPLICATE KEY UPDATE and IS DISTINCT FROM name no relation.
 			expected = !s.word(i-1, "FOR") && !s.word(i-1, "KEY") && !s.word(i-1, "DISTINCT", "FROM")
 			inList[top] = inList[top] || expected
 		case s.word(i, "INTO"), s.word(i, "TABLE"):
@@ -51,6 +51,23 @@ func (s *source) relations() (found []Call) {
 		}
 	}
 	return found
+}
+
+// endsRelations reports whether token i ends a list of relations. WITH ORDINALITY and the index hint FOR ORDER BY do not.
+func (s *source) endsRelations(i int) bool {
+	switch {
+	case s.punct(i, ';'), s.word(i, "FOR", "UPDATE"), s.word(i, "FOR", "SHARE"):
+		return true
+	case s.word(i, "WITH"):
+		return s.punct(i-1, '(')
+	}
+	return s.isOneOf(i, listEnds) && !s.word(i-1, "FOR")
+}
+
+// beginsJoinColumns reports whether the parenthesis at token i lists the columns of a join, as in USING (id). In a DELETE,
+// USING is followed by relations instead.
+func (s *source) beginsJoinColumns(i int) bool {
+	return s.word(i-1, "USING") && (s.punct(i+2, ',') || s.punct(i+2, ')'))
 }
 
 // relationAt returns the name, perhaps qualified, that begins at token i. ok is false if that is no relation's name.

@@ -16,9 +16,13 @@ func TestRelations(t *testing.T) {
 		"SELECT 1 FROM (SELECT a, b FROM ONLY t) x, u UNION TABLE v":                         "t u v",
 		"UPDATE t SET a = 1, b = 2 FROM u WHERE a IS DISTINCT FROM b RETURNING a, b":         "t u",
 		"INSERT INTO t (a, b) SELECT a, b FROM u ON CONFLICT (a) DO UPDATE SET a = 1, b = 2": "t u",
-		"DELETE FROM t USING u, v":           "t u v",
-		"SELECT 1 FROM t FOR UPDATE OF a, b": "t",
-		"SELECT 'FROM t' FROM dual":          "",
+		"DELETE FROM t USING u, v":                                             "t u v",
+		"SELECT 1 FROM t FOR UPDATE OF a, b":                                   "t",
+		"SELECT 'FROM t' FROM dual":                                            "",
+		"DELETE FROM t USING (u JOIN v USING (a, b)), w":                       "t u v w",
+		"SELECT 1 FROM unnest(a) WITH ORDINALITY x, t":                         "t",
+		"SELECT 1 FROM (WITH a AS (TABLE t), b AS (TABLE u) SELECT 1) x, v":    "t u v",
+		"SELECT 1 FROM t USE INDEX FOR ORDER BY (i), u FOR SYSTEM_TIME ALL, v": "t u v",
 	} {
 		relations, ok := Relations(schema.PostgreSQL, text)
 		var names []string

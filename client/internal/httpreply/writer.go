@@ -194,8 +194,8 @@ func (w *writer) FlushError() error {
 func (w *writer) holdsWholeReply() bool { return w.unsafeHTTP10 && w.scope.Checked() }
 
 // ignoresFlush reports whether to ignore a flush, and keep the reply to an unsafe HTTP/1.0 request buffered until the
-// handler returns. A transaction that is not checked exempts a reply that the handler declares as a stream. nginx, which uses HTTP/1.0 by
-// default, would buffer such a reply anyway.
+// handler returns. nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway. A reply that the handler
+// declares as a stream is flushed, unless the transaction is checked.
 func (w *writer) ignoresFlush() bool {
 	if !w.unsafeHTTP10 || w.headerSent {
 		return false

@@ -26,10 +26,9 @@ import (
 )
 
 // Programs choose sagas and TCC for work that AT cannot handle, such as stored procedures. So the scope of such work is
-// tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning,
-// after a wait for the current holders of their tables. An
-// obstacle is the reason why a statement cannot be protected. A Run in such work is a global transaction, and is not
-// tolerant.
+// tolerant: AT protects each statement that it can. The other statements wait for the current holders of their tables,
+// and then bypass the protection with a warning. An obstacle is the reason why a statement cannot be protected. A Run in
+// such work is a global transaction, and is not tolerant.
 
 var (
 	errManualControl = errors.New("a statement such as BEGIN or LOCK TABLES controls its transaction; use BeginTx")
