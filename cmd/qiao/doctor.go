@@ -52,7 +52,7 @@ With --dsn, it checks a service's database for:
   - anything that keeps it from taking part in AT transactions
   - tables that AT refuses
   - use by another cluster of coordinators
-  - undo records of transactions that the coordinator has lost
+  - undo records and TCC tries of transactions that the coordinator has lost
   - a risk of losing commits in a crash or failover
   - stuck outbox messages and stuck sagas
   - saga steps with an unknown outcome, and unread signals

@@ -11,30 +11,32 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol"
 )
 
 // Unknown is the Record.Status of a transaction that the coordinator does not know at all.
 const Unknown = "unknown"
 
-// Record describes an undo record of a lost transaction: a transaction that has
+// Record describes an undo record or a try of a lost transaction: a transaction that has
 // changed this database, but that the coordinator does not know, or has ended
 // without this branch. That can happen after the coordinator's store was restored
 // from a backup. No coordinator will ever commit or roll back the branch.
 type Record struct {
 	XID    string `json:"xid"`
 	Branch int64  `json:"branch,string"`
-	// Written is the column log_created, in the time zone of the session that wrote it.
+	// Written is the column log_created or gmt_create, in the time zone of the session that wrote it.
 	Written string `json:"written"`
 	// Status is Unknown, or the final status of a transaction that ended without this branch.
 	Status string `json:"status"`
 }
 
-// Search configures LostRecords.
+// Search configures LostRecords and LostTries.
 type Search struct {
 	// Prefix limits the search to the XIDs that begin with it.
 	Prefix string
-	// Status asks the coordinator about a transaction. It returns "" if the transaction is open or has committed, and
-	// otherwise the value for Record.Status.
+	// Status asks the coordinator about a transaction. It returns "" if the transaction is open, and otherwise the value
+	// for Record.Status.
 	Status func(ctx context.Context, xid string) (string, error)
 	// Progress is called before each transaction. It is optional.
 	Progress func(done, all int)
@@ -46,7 +48,40 @@ type Search struct {
 //
 // LostRecords reads undo_log twice, without the row images, and calls s.Status once for each transaction.
 func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([][]Record, error) {
-	before, err := listRecords(ctx, db, d, s.Prefix)
+	// Skip the markers that rollbacks leave (log_status is not 0), and the continuation rows of a long record that is split
+	// over several rows (context begins with "branchId=").
+	undoLog := recordSource{table: "undo_log", written: "log_created", where: "log_status = 0 AND context NOT LIKE 'branchId=%'", outlastsCommit: true}
+	return findLost(ctx, db, d, undoLog, s)
+}
+
+// LostTries is like LostRecords, for the tries in tcc_fence_log whose transactions are not open. It returns nothing if the
+// database has no such table.
+//
+// The row of a saga step or a compensable call also stays at the status 1 (tried). So LostTries examines only the actions
+// that have a row with the status 2 (confirmed).
+func LostTries(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([][]Record, error) {
+	fence := recordSource{
+		table: "tcc_fence_log", written: "gmt_create",
+		where: "status = 1 AND action_name IN (SELECT action_name FROM tcc_fence_log WHERE status = 2)",
+	}
+	lost, err := findLost(ctx, db, d, fence, s)
+	if sqlerr.NoTable(err) {
+		return nil, nil
+	}
+	return lost, err
+}
+
+// recordSource describes a table that has a row for each branch that waits for its phase two.
+type recordSource struct {
+	// written is the column with the time of phase one, and where is the condition that selects the waiting branches.
+	table, written, where string
+	// outlastsCommit is true if a committed transaction may leave its rows behind, as Java does with undo records.
+	outlastsCommit bool
+}
+
+// findLost implements LostRecords and LostTries.
+func findLost(ctx context.Context, db *sql.DB, d schema.Dialect, source recordSource, s Search) ([][]Record, error) {
+	before, err := source.list(ctx, db, d, s.Prefix)
 	if err != nil {
 		return nil, err
 	}
@@ -59,15 +94,16 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 		if err != nil {
 			return nil, fmt.Errorf("ask for the transaction %s: %w", x, err)
 		}
-		if status != "" {
+		harmless := status == "" || (source.outlastsCommit && status == protocol.StatusCommitted.String())
+		if !harmless {
 			statuses[x] = status
 		}
 	}
 	if len(statuses) == 0 {
 		return nil, nil
 	}
-	// Read the table again, because a transaction may have been rolled back since the first read.
-	after, err := listRecords(ctx, db, d, s.Prefix)
+	// Read the table again, because a transaction may have ended since the first read.
+	after, err := source.list(ctx, db, d, s.Prefix)
 	if err != nil {
 		return nil, err
 	}
@@ -89,26 +125,22 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 	return lost, nil
 }
 
-// listRecords returns the undo records whose XIDs begin with prefix, grouped by XID.
-// It skips the markers that rollbacks leave (log_status is not 0), and the
-// continuation rows of a long record that is split over several rows (context begins
-// with "branchId=").
-func listRecords(ctx context.Context, db *sql.DB, d schema.Dialect, prefix string) (map[string][]Record, error) {
-	written := "CAST(log_created AS text)"
+// list returns the records whose XIDs begin with prefix, grouped by XID.
+func (s recordSource) list(ctx context.Context, db *sql.DB, d schema.Dialect, prefix string) (map[string][]Record, error) {
+	written := "CAST(" + s.written + " AS text)"
 	if d == schema.MySQL {
-		written = "CAST(log_created AS CHAR)"
+		written = "CAST(" + s.written + " AS CHAR)"
 	}
-	rows, err := db.QueryContext(ctx, "SELECT xid, branch_id, "+written+
-		" FROM undo_log WHERE log_status = 0 AND context NOT LIKE 'branchId=%' ORDER BY xid, branch_id")
+	rows, err := db.QueryContext(ctx, "SELECT xid, branch_id, "+written+" FROM "+s.table+" WHERE "+s.where+" ORDER BY xid, branch_id")
 	if err != nil {
-		return nil, fmt.Errorf("read undo_log: %w", err)
+		return nil, fmt.Errorf("read %s: %w", s.table, err)
 	}
 	defer rows.Close()
 	records := make(map[string][]Record)
 	for rows.Next() {
 		var r Record
 		if err := rows.Scan(&r.XID, &r.Branch, &r.Written); err != nil {
-			return nil, fmt.Errorf("read undo_log: %w", err)
+			return nil, fmt.Errorf("read %s: %w", s.table, err)
 		}
 		r.Written = r.Written[:min(len(r.Written), len(time.DateTime))] // drop fractions of a second
 		if strings.HasPrefix(r.XID, prefix) {
@@ -116,7 +148,7 @@ func listRecords(ctx context.Context, db *sql.DB, d schema.Dialect, prefix strin
 		}
 	}
 	if err := rows.Err(); err != nil {
-		return nil, fmt.Errorf("read undo_log: %w", err)
+		return nil, fmt.Errorf("read %s: %w", s.table, err)
 	}
 	return records, nil
 }

@@ -1,11 +1,12 @@
 // Package dbcheck inspects a service's database for "qiao doctor". It only reads, and needs no privileges beyond the
 // service's.
 //
-// There are four checks:
+// There are five checks:
 //   - [Tables] finds the statements that AT mode would refuse.
 //   - [Durability] finds settings under which a commit can be lost.
 //   - [OtherClusters] finds signs that a second cluster of coordinators uses the database.
 //   - [LostRecords] finds undo records that no coordinator will process.
+//   - [LostTries] finds TCC tries that no coordinator will confirm or cancel.
 package dbcheck
 
 import (

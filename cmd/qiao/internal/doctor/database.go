@@ -37,6 +37,7 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 	}
 
 	d.checkAT(ctx, db)
+	d.checkLostTries(ctx, db)
 	d.checkLocks(ctx, db)
 	d.checkPrepared(ctx, db)
 	d.checkOutbox(ctx, db)

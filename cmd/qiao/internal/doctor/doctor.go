@@ -28,7 +28,7 @@ type Finding struct {
 	// hazards. A hazard is a sign that a transaction may not be atomic, such as a
 	// write after the commit.
 	Examples []operator.Hazard `json:"examples,omitempty"`
-	// Records are the undo records of lost transactions, which no coordinator will
+	// Records are the undo records or tries of lost transactions, which no coordinator will
 	// commit or roll back.
 	Records []dbcheck.Record `json:"records,omitempty"`
 }

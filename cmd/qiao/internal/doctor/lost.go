@@ -7,16 +7,15 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/dbcheck"
+	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
 // StatusAt returns a function for dbcheck.Search.Status that looks transactions up
-// through the client c. The function returns "" if the transaction is open or has
-// committed, so that its undo records are no cause for concern. Otherwise it returns
-// the transaction's final status, or dbcheck.Unknown.
+// through the client c. The function returns "" if the transaction is open.
+// Otherwise it returns the transaction's final status, or dbcheck.Unknown.
 func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string, error) {
 	return func(ctx context.Context, x string) (string, error) {
 		if _, _, err := xid.Parse(x); err != nil { // the server would reject a malformed XID
@@ -28,7 +27,7 @@ func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string,
 			return dbcheck.Unknown, nil
 		case err != nil:
 			return "", err
-		case t.Phase != operator.Ended, t.Status == protocol.StatusCommitted.String():
+		case t.Phase != operator.Ended:
 			return "", nil
 		}
 		return t.Status, nil
@@ -54,5 +53,29 @@ func (d *doctor) checkLost(ctx context.Context, db *sql.DB, dialect schema.Diale
 			"If the coordinator's store has lost writes or was restored, they may be half applied", len(lost)),
 		Remedy: "`qiao tx sql --dsn '…'` shows their changes as the SQL that undoes them. Check first that they have not committed, " +
 			"as \"Lost transactions\" in docs/operating.md describes",
+	})
+}
+
+// checkLostTries reports the fenced TCC tries whose transactions are not open. The finding is only a note, because they
+// may belong to another cluster of coordinators.
+func (d *doctor) checkLostTries(ctx context.Context, db *sql.DB) {
+	const check = "tries"
+	dialect, err := datasource.DialectOf(d.Driver)
+	if err != nil || d.nodes == nil { // checkAT reports an unknown driver, and the search needs a server.
+		return
+	}
+	lost, err := dbcheck.LostTries(ctx, db, dialect, dbcheck.Search{Status: StatusAt(d.Client)})
+	if err != nil {
+		d.addNotes(check, nil, err, "")
+		return
+	}
+	if len(lost) == 0 {
+		return
+	}
+	d.findings = append(d.findings, Finding{
+		Check: check, OK: true, Records: slices.Concat(lost...),
+		Found: fmt.Sprintf("transactions that are not open, but have a TCC try that is neither confirmed nor cancelled: %d. "+
+			"Their reservations stay held", len(lost)),
+		Remedy: "do the work of the confirm or the cancel by hand, as \"Lost transactions\" in docs/operating.md describes",
 	})
 }
