@@ -4,12 +4,18 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -164,5 +170,69 @@ func TestATryInARunInATry(t *testing.T) {
 			assert.Equal(t, "cancel", <-phases, name)
 		}
 		assert.ErrorContains(t, order(w.run(w.remote(inner)), nothing), "outside of that Run")
+
+		// Java and older Go services see only the Run's XID, so the coordinator must refuse their actions.
+		older := func(ctx context.Context, db outbox.Execer) error {
+			return inner(xid.NewContext(ctx, xid.Active(ctx)), db)
+		}
+		assert.ErrorContains(t, order(w.run(w.remote(older)), decline), "outside of that Run")
+		assert.Empty(t, phases)
 	})
+}
+
+// plainCoordinator ignores Qiao's extensions, as Seata's coordinator does.
+type plainCoordinator struct{ tm.Coordinator }
+
+func (plainCoordinator) Begin(context.Context, string, time.Duration) (string, error) {
+	return "127.0.0.1:1:2", nil
+}
+
+func (plainCoordinator) Commit(context.Context, string) (protocol.GlobalStatus, error) {
+	return protocol.StatusCommitted, nil
+}
+
+func (plainCoordinator) Rollback(context.Context, string) (protocol.GlobalStatus, error) {
+	return protocol.StatusRollbacked, nil
+}
+
+func TestARunInATryOnACoordinatorThatAcceptsItsActions(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	// call returns a call to a service whose reply has the given receipts.
+	call := func(name string, receipts ...string) work {
+		return func(ctx context.Context, _ outbox.Execer) error {
+			_, outgoing := carry.Send(ctx, name, nil)
+			if strings.HasPrefix(name, http.MethodGet) {
+				outgoing.MayBeCached()
+			}
+			return outgoing.Done(nil, http.Header{carry.KeyReceipt: receipts})
+		}
+	}
+	write := func(ctx context.Context, _ outbox.Execer) error {
+		inflight.ScopeOf(ctx).Mark()
+		inflight.ScopeOf(ctx).Registered()
+		return nil
+	}
+	publish := func(ctx context.Context, _ outbox.Execer) error { carry.Pairs(ctx); return nil }
+	for name, c := range map[string]struct {
+		work    work
+		refused bool
+	}{
+		"Go writes":                    {w.remote(sequence(write, w.remote(write))), false},
+		"Java only reads":              {call("GET /price"), false},
+		"older Go does nothing":        {call("POST /quote", "2"), false},
+		"Java may write":               {call("POST /pay"), true},
+		"older Go has a branch":        {call("POST /pay", "2 a:1"), true},
+		"Go calls an older Go service": {w.remote(call("POST /pay", "2 a:1")), true},
+		"a message carries the XID":    {publish, true},
+	} {
+		for _, outer := range []string{xid.TypeTCC, xid.TypeSaga} {
+			ctx := xid.WithBranchType(xid.NewContext(t.Context(), "127.0.0.1:1:1"), outer)
+			err := tm.New(plainCoordinator{}).Run(ctx, tm.Options{}, func(ctx context.Context) error { return c.work(ctx, w.db) })
+			if c.refused && outer == xid.TypeTCC {
+				assert.ErrorContains(t, err, "outside of that Run", name)
+			} else {
+				assert.NoError(t, err, "%s in %s", name, outer)
+			}
+		}
+	}
 }

@@ -30,6 +30,10 @@ func journalReport(r rm.Report) {
 	switch r.Status {
 	case protocol.BranchPhaseOneFailed, protocol.BranchPhaseOneRDONLY, protocol.BranchPhaseOnePrepareFailed:
 		journal.Finish(r.ID)
+	case protocol.BranchRegistered:
+		if r.Type == protocol.TypeSagaAnnotation { // A failed compensable call may be repeated in its branch.
+			journal.Reopen(r.ID)
+		}
 	}
 }
 

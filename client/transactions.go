@@ -34,10 +34,10 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	check := txlabel.CheckOf(ctx)
 	millis, longTimeout := ext.SplitTimeout(timeout)
 	extension := ext.Begin{
-		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Inside: check.Inside,
+		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Inside: check.Inside, NoActions: check.NoActions,
 		Checked: check.Checked, Repeatable: check.Repeatable, KeepAlive: check.KeepAliveUntil != nil, Timeout: longTimeout,
 	}
-	if call := check.Once; call.Key != "" {
+	if call := check.CallKey; call.Key != "" {
 		extension.CallKey = call.Key
 		extension.Attempt = call.Attempt
 		extension.Keep = ext.Millis{N: call.Keep.Milliseconds(), Valid: true}
@@ -55,8 +55,8 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 		return "", err
 	}
 	begun := ext.ParseBegun(answer.Head)
-	check.Once.Holder = begun
-	if begun.KeyHolder != "" && check.Once.Key != "" {
+	check.CallKey.Holder = begun
+	if begun.KeyHolder != "" && check.CallKey.Key != "" {
 		return "", nil
 	}
 	if _, _, err := xid.Parse(result.XID); err != nil {
@@ -69,6 +69,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	}
 	check.Answered = true
 	check.Verdict = begun.Verdict
+	check.RefusesActions = begun.NoActions
 	if check.KeepAliveUntil != nil {
 		t.c.leases.add(lease{result.XID, time.Now(), check.KeepAliveUntil})
 	}

@@ -50,6 +50,7 @@ const (
 	HeadLockGroups   = "qiao-lock-groups"
 	HeadMismatch     = "qiao-mismatch"
 	HeadNever        = "qiao-never"
+	HeadNoActions    = "qiao-no-actions"
 	HeadNode         = "qiao-node"
 	HeadNote         = "qiao-note"
 	HeadOperate      = "qiao-operate"

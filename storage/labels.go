@@ -36,6 +36,8 @@ const (
 	LabelRetryOf = "retry-of"
 	// LabelInside is the XID of an enclosing transaction, which is suspended until this transaction ends.
 	LabelInside = "inside"
+	// LabelNoActions is "1" if the transaction runs inside a try, and so must not have TCC actions or compensable calls.
+	LabelNoActions = "no-actions"
 	// LabelCall is "1" if LabelClaim holds the key of a call between services, and not that of an HTTP request.
 	LabelCall = "call"
 	// LabelOffenders lists the ids of the branches that differ from the commit's

@@ -53,8 +53,8 @@ var (
 	ErrMismatch = errors.New("its branches differ from the work that its caller knows of")
 	// ErrBranchMismatch is an alias of ErrMismatch, whose name distinguishes it from datasource.ErrContextMismatch.
 	ErrBranchMismatch = ErrMismatch
-	// ErrHiddenError means that a reply had a success status, although a Java handler threw an exception or a Go handler's
-	// Run failed after a write, and that the transaction's function asked to commit. The transaction then rolls back, and Options.Retries does not retry it. Check the
+	// ErrHiddenError means that a reply had a success status, although a Java handler threw an exception or a Go
+	// handler's Run failed after a write. The commit then rolls back, and Options.Retries does not retry it. Check the
 	// reply and return an error, or make the call with AcceptErrors.
 	ErrHiddenError = errors.New("a called service has hidden an error")
 	// ErrPropagation means that Run was called inside a transaction with the Propagation Never, or outside of one with

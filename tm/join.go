@@ -37,12 +37,12 @@ func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx con
 	}
 	enclosure := xid.Enclosure{XID: xid.Active(ctx), BranchType: xid.ActiveType(ctx)}
 	if enclosure.IsTry() {
-		opts.Hooks = nil // as in a Run that joins: the commit of this Run is not the decision that they expect
+		opts.Hooks = nil // Hooks expect the outer decision, so they are ignored, as in a Run that joins.
 		if t := txFromContext(ctx); t != nil {
 			ctx = context.WithValue(ctx, enclosingTxKey{}, t)
 		}
 	}
-	var scope *inflight.Scope // of the latest attempt
+	var scope *inflight.Scope // the scope of the latest attempt
 	tries := inflight.NewNestedTries(ctx)
 	cancelTries := func() {
 		if scope.RolledBack() {
@@ -50,8 +50,8 @@ func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx con
 		}
 	}
 	defer cancelTries()
-	err := m.launchWithRetries(ctx, opts, func(ctx context.Context) error {
-		cancelTries()
+	err := m.launchWithRetries(ctx, opts, origin{inTry: enclosure.IsTry()}, func(ctx context.Context) error {
+		cancelTries() // A retry first cancels the actions of the previous attempt.
 		scope = inflight.ScopeOf(ctx)
 		return fn(tries.Bind(xid.Within(ctx, enclosure)))
 	})
@@ -70,6 +70,17 @@ func (m *Manager) runEnclosed(ctx context.Context, opts Options, fn func(ctx con
 			"or %s", err, withoutRollback)
 	}
 	return err
+}
+
+var errUncheckedActions = errors.New("a Run in a try has called a service that may have started an action, which this " +
+	"coordinator would confirm before the try: call the service outside of that Run, give the Run the propagation " +
+	"tm.Supports, or use a current Qiao server; call a third party with the context of tm.Suspend")
+
+// refuseUncheckedActions prevents the commit of a Run in a try if that could confirm an action of a called service.
+func (t *Tx) refuseUncheckedActions() {
+	if t.actionsUnchecked && t.scope.MayHaveStartedActions() {
+		t.setRollbackOnly(errUncheckedActions)
+	}
 }
 
 type enclosingTxKey struct{}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
@@ -33,11 +32,14 @@ type rollbackEvidence struct {
 	counted bool
 	// missing is true if the store is known to lack branches, or was restored from a backup.
 	missing bool
-	// ownWork is true if this process has branches that it has not rolled back, and calls if other services may have some.
-	ownWork, calls bool
-	// commitInDoubt is true if a commit request may have been carried out before the store went back. committing is true
-	// if this process has been asked to commit a branch.
-	commitInDoubt, committing bool
+	// ownWork is true if this process has branches that it has not rolled back.
+	ownWork bool
+	// calls is true if called services may have branches.
+	calls bool
+	// commitInDoubt is true if a commit request may have been carried out before the store went back.
+	commitInDoubt bool
+	// committing is true if this process has been asked to commit a branch.
+	committing bool
 }
 
 // judge reports whether this process must roll back its own branches, and why changes may remain even then.
@@ -69,8 +71,8 @@ func (t *Tx) verifyRollback(ctx context.Context, asked string, status protocol.G
 	if s, confirmed := t.current(); s.rollsBack() && !rollbackInProgress(confirmed) {
 		return nil // An earlier answer has been verified, and the coordinator may have forgotten the transaction since.
 	}
-	receipts := append(t.journal.FailedCalls(), t.scope.Receipt())
-	if check.Undoing.Restored || check.Kind == ext.HazardLostBranch || slices.ContainsFunc(receipts, check.Undoing.Misses) {
+	missesWork := check.Undoing.Misses(t.scope.Receipt()) || check.Undoing.Misses(ext.Receipt{Scopes: t.scope.FailedWork()})
+	if missesWork || check.Undoing.Restored || check.Kind == ext.HazardLostBranch {
 		t.branchesLost.Store(true)
 	}
 	undo, remains := rollbackEvidence{
@@ -101,8 +103,8 @@ func (t *Tx) verifyRollback(ctx context.Context, asked string, status protocol.G
 	return outcome
 }
 
-// verifyCommit returns an *Outcome if the coordinator has committed without a branch that its store has lost. It does so
-// only if the transaction is not checked.
+// verifyCommit returns an *Outcome if the coordinator has committed without a branch that its store has lost. That can
+// happen only to a transaction that is not checked.
 func (t *Tx) verifyCommit(status protocol.GlobalStatus, check *txlabel.Check) error {
 	if check.Kind != ext.HazardLostBranch {
 		return nil

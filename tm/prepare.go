@@ -101,7 +101,8 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		return errors.Join(t.whyNotCommit(ctx), waitErr)
 	}
 	t.refuseRepeatedWork()
-	t.refuseHiddenError(ctx) // may prevent the commit, if a Java handler threw an exception but replied with success
+	t.refuseUncheckedActions()
+	t.refuseHiddenError(ctx) // may prevent the commit, if a handler has failed but replied with success
 	return nil
 }
 

@@ -25,8 +25,8 @@ import (
 // attempt's result instead, use qiao.Once.
 var ErrRepeatedCall = errors.New("the call was repeated, and only one attempt may commit")
 
-// callShare is the part that a transaction has in the call whose handler began it. The zero value means none.
-type callShare struct {
+// callState links a transaction to the call whose handler began it. It is zero if that call cannot be repeated.
+type callState struct {
 	attempt *inflight.Attempt
 	// hasKey is true if the coordinator has given the transaction the call's key with the index keyIndex.
 	hasKey   bool
@@ -55,9 +55,9 @@ func (t *Tx) requestBegin(ctx context.Context, check *txlabel.Check) (string, er
 
 	for {
 		key, index, lost := attempt.NextKey()
-		check.Once = txlabel.CallKey{Key: key, Attempt: attempt.Number, Keep: attempt.Keep}
+		check.CallKey = txlabel.CallKey{Key: key, Attempt: attempt.Number, Keep: attempt.Keep}
 		x, err := send()
-		switch holder := check.Once.Holder; {
+		switch holder := check.CallKey.Holder; {
 		case err != nil:
 			return "", err
 		case holder.KeyHolder == "":
@@ -66,9 +66,10 @@ func (t *Tx) requestBegin(ctx context.Context, check *txlabel.Check) (string, er
 				lost = fmt.Errorf("%w: this coordinator cannot tell whether an earlier attempt has; "+
 					"use a current Qiao server, or qiao.Once", ErrRepeatedCall)
 			}
-			t.call = callShare{attempt: attempt, hasKey: hasKey, keyIndex: index, readOnly: lost}
+			t.call = callState{attempt: attempt, hasKey: hasKey, keyIndex: index, readOnly: lost}
 			return x, nil
-		case holder.Attempt == attempt.Number: // The holder encloses t, runs beside it, or comes from a begin whose response was lost.
+		case holder.Attempt == attempt.Number:
+			// This attempt holds the key already: in an enclosing or concurrent transaction, or in one whose begin got no response.
 			attempt.Pass(index)
 		default:
 			if err := t.awaitHolder(ctx, attempt, index, holder); err != nil {
@@ -129,7 +130,7 @@ func (t *Tx) explainRepeat(err error) error {
 	return joinErrors(t.call.readOnly, err)
 }
 
-// settleKey tells the attempt how t has ended, which saves its next begin a request.
+// settleKey records t's outcome in its attempt, so that the attempt's next begin need not ask the coordinator for it.
 func (t *Tx) settleKey() {
 	if !t.call.hasKey {
 		return

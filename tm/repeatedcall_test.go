@@ -26,14 +26,14 @@ type keyCoordinator struct {
 }
 
 func (c *keyCoordinator) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
-	once := &txlabel.CheckOf(ctx).Once
-	c.keys = append(c.keys, once.Key)
-	if once.Key == "call/0" && c.holder != protocol.StatusUnKnown {
-		once.Holder = ext.Begun{KeyHolder: "other:1:1", Attempt: -1}
+	request := &txlabel.CheckOf(ctx).CallKey
+	c.keys = append(c.keys, request.Key)
+	if request.Key == "call/0" && c.holder != protocol.StatusUnKnown {
+		request.Holder = ext.Begun{KeyHolder: "other:1:1", Attempt: -1}
 		return "", nil
 	}
-	if once.Key != "" {
-		once.Holder = ext.Begun{Attempt: once.Attempt}
+	if request.Key != "" {
+		request.Holder = ext.Begun{Attempt: request.Attempt}
 	}
 	return c.recorder.Begin(ctx, name, timeout)
 }

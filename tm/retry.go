@@ -29,11 +29,11 @@ var (
 
 // launchWithRetries runs fn in a new transaction, and retries it in further transactions as opts allow. It retries only
 // after the coordinator has confirmed the rollback, and returns the error of the last attempt.
-func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
+func (m *Manager) launchWithRetries(ctx context.Context, opts Options, from origin, fn func(ctx context.Context) error) error {
 	firstDelay := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
 	// If this Run is inside a transaction that waits for it, the begin request names
 	// that outer transaction.
-	from := origin{blockedXID: blockedTransaction(ctx)}
+	from.blockedXID = blockedTransaction(ctx)
 	for attempt := 0; ; attempt++ {
 		tx, err := m.launch(ctx, opts, from, fn)
 		if tx != nil {

@@ -121,7 +121,7 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	case m.Degraded():
 		return runOutside()
 	}
-	return m.launchWithRetries(ctx, opts, fn)
+	return m.launchWithRetries(ctx, opts, origin{}, fn)
 }
 
 // deadlineMargin caps a transaction's timeout at this long after the deadline of Run's context. Normally Run has rolled

@@ -154,8 +154,10 @@ type Tx struct {
 	journal      *inflight.Journal
 	branchesLost atomic.Bool
 	origin
+	// actionsUnchecked is true for a Run in a try whose coordinator would accept an action.
+	actionsUnchecked bool
 	// call is set if the handler of a call that may be repeated has begun the transaction.
-	call callShare
+	call callState
 	// ended is closed by untrack.
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
@@ -185,6 +187,8 @@ type origin struct {
 	earlierAttempts inflight.Attempts
 	// blockedXID is the XID of a transaction that is suspended until this one ends, or "".
 	blockedXID string
+	// inTry is true for a Run in a try, whose transaction must have no actions.
+	inTry bool
 }
 
 // Begin starts a new global transaction, even if ctx already carries one. The caller must call Commit or Rollback on
@@ -255,7 +259,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	// answer to them back.
 	check := txlabel.Check{
 		Commit:  ext.Commit{Checked: !m.without.Has(safeguard.CheckedCommits) || t.repeatable, Repeatable: t.repeatable},
-		RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID,
+		RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID, NoActions: t.inTry,
 	}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
@@ -266,6 +270,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	}
 
 	t.xid = x
+	t.actionsUnchecked = t.inTry && !check.RefusesActions
 	t.scope = inflight.OpenWith(x, inflight.Settings{
 		Checked: check.Checked, Repeatable: t.repeatable, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})

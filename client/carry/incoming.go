@@ -33,6 +33,8 @@ type Incoming struct {
 	scope *inflight.Scope
 	// wantsReceipt is true if the caller has asked for a receipt, and this filter must send it.
 	wantsReceipt bool
+	// belowRunInTry is true if the call comes from a Run in a try. Package action then refuses the handler's actions.
+	belowRunInTry bool
 	// nested is true if an outer filter handles the same call. The outer filter then ends the scope.
 	nested bool
 	// relay returns the Outgoing that Relayed uses, and creates it on first use.
@@ -71,7 +73,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if !wantsReceipt { // A caller that wants no receipt might not wait for the reply.
 		scope.MarkUnawaited()
 	}
-	in := &Incoming{call: call.Call, scope: scope, wantsReceipt: wantsReceipt}
+	in := &Incoming{call: call.Call, scope: scope, wantsReceipt: wantsReceipt, belowRunInTry: xid.Enclosing(joined).IsTry()}
 	in.relay = sync.OnceValue(func() *Outgoing {
 		// A relayed call has the same path (its position in the tree of calls) as
 		// the incoming call. It counts as failed until Relayed records its reply.
@@ -117,18 +119,31 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		if err == nil { // The handler's own error takes precedence.
 			err = failure
 		}
-		if !in.wantsReceipt {
-			return
-		}
-		if failure != nil {
-			receipt = failedReceipt(in.call.XID)
-		} else {
-			receipt = in.scope.Reply(final) + in.scope.NoWorkNote(final)
+		if in.wantsReceipt {
+			receipt = in.finalReceipt(final, failure != nil)
 		}
 	}()
 	txstack.Run(func() { err = handle() })
 	panicErr = nil
 	return "", err
+}
+
+// finalReceipt returns the value of KeyReceipt for a handler that has ended with the receipt final. failed is true if its
+// scope has failed.
+func (in *Incoming) finalReceipt(final ext.Receipt, failed bool) (text string) {
+	if failed {
+		in.scope.NoteFailedWork(final.Scopes)
+		text = failedReceipt(in.call.XID)
+	} else {
+		text = in.scope.Reply(final) + in.scope.NoWorkNote(final)
+	}
+	if work := in.scope.FailedWork(); len(work) > 0 {
+		text += ", " + ext.FailedWorkNote(xid.ID(in.call.XID), work)
+	}
+	if in.belowRunInTry && !in.scope.MayHaveStartedActions() {
+		text += ", " + ext.NoActionsNote(xid.ID(in.call.XID))
+	}
+	return text
 }
 
 // Provisional returns the receipt for reply headers that are sent while the handler is still running, or "" if none is

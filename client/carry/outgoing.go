@@ -169,6 +169,7 @@ func (o *Outgoing) NotRun() {
 	defer o.mu.Unlock()
 	o.answered = true
 	o.call.Withdraw()
+	o.call.StartedNoAction()
 	o.noteOutcome(true /* failed */)
 }
 
@@ -244,6 +245,12 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	if o.call.Retry && hasNote(headers, ext.LookupNote(xid.ID(o.call.XID))) {
 		o.call.NoteLookup()
 	}
+	for text := range receiptValues(headers) {
+		inflight.ScopeOf(ctx).NoteFailedWork(ext.ParseFailedWorkNote(text, xid.ID(o.call.XID)))
+	}
+	if xid.Enclosing(ctx).IsTry() && (o.readOnly || deniesActions(o.call.XID, headers)) {
+		o.call.StartedNoAction()
+	}
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
 	if kind == receiptRevoked && err == nil { // The reply began as a success, but the handler failed later.
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
@@ -282,6 +289,12 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	}
 	o.noteOutcome(err != nil)
 	return err
+}
+
+// deniesActions reports whether a reply shows that its call has started no action in transaction x: it has a note that says
+// so, or a receipt that lists nothing.
+func deniesActions(x string, headers []map[string][]string) bool {
+	return hasNote(headers, ext.NoActionsNote(xid.ID(x))) || hasNote(headers, ext.Receipt{Transaction: xid.ID(x)}.String())
 }
 
 // unacceptedError returns the reply's hidden error, unless the application accepts
@@ -351,7 +364,9 @@ func (o *Outgoing) settleWithoutReceipt(ctx context.Context, refusal error) {
 // complete receipt, fail calls Lose instead of Withdraw, which also records that the
 // call may have left unmarked branches.
 func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
-	inflight.JournalOf(o.call.XID).NoteFailedCall(o.receipt)
+	if o.receipt != nil {
+		inflight.ScopeOf(ctx).NoteFailedWork(o.receipt.Scopes)
+	}
 	switch {
 	case receipt != nil && len(receipt.Unverified) == 0:
 		o.call.Withdraw()

@@ -27,8 +27,6 @@ type Journal struct {
 	finished map[int64]bool
 	// committing is true if the coordinator has asked this process to commit a branch.
 	committing bool
-	// failedCalls holds the receipts of failed calls, which the scope's receipt leaves out.
-	failedCalls []ext.Receipt
 }
 
 // Undoer rolls back a branch of this process, as it would at the coordinator's request.
@@ -108,28 +106,17 @@ func (j *Journal) Finish(branchID int64) {
 	})
 }
 
+// Reopen reverses Finish.
+func (j *Journal) Reopen(branchID int64) { j.update(func() { delete(j.finished, branchID) }) }
+
 // NoteCommit records that the coordinator has asked this process to commit a branch.
 func (j *Journal) NoteCommit() { j.update(func() { j.committing = true }) }
-
-// NoteFailedCall records the receipt of a failed call. r may be nil.
-func (j *Journal) NoteFailedCall(r *ext.Receipt) {
-	if r != nil {
-		j.update(func() { j.failedCalls = append(j.failedCalls, *r) })
-	}
-}
 
 // Committing reports whether NoteCommit was called.
 func (j *Journal) Committing() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.committing
-}
-
-// FailedCalls returns the receipts that were passed to NoteFailedCall.
-func (j *Journal) FailedCalls() []ext.Receipt {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return slices.Clone(j.failedCalls)
 }
 
 // HasUnfinished reports whether a branch of this process may still have changes.
@@ -156,6 +143,28 @@ func (j *Journal) Undo(ctx context.Context, keepGuards bool) error {
 	return nil
 }
 
+// NoteFailedWork records scopes that the scope's receipt leaves out because they have failed. A rollback must still cover
+// their branches. s may be nil.
+func (s *Scope) NoteFailedWork(failed []ext.Work) {
+	if s == nil || len(failed) == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range failed {
+		if w.Branches > 0 && !slices.ContainsFunc(s.failedWork, func(known ext.Work) bool { return known.Scope == w.Scope }) {
+			s.failedWork = append(s.failedWork, w)
+		}
+	}
+}
+
+// FailedWork returns the scopes with branches that were passed to NoteFailedWork.
+func (s *Scope) FailedWork() []ext.Work {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.failedWork)
+}
+
 // ReachedOthers reports whether the scope has passed the transaction to another service, which may have registered
 // branches.
 func (s *Scope) ReachedOthers() bool {
@@ -165,7 +174,7 @@ func (s *Scope) ReachedOthers() bool {
 }
 
 // NoWorkNote returns the note for the final receipt of a handler that has tried to write, and has left nothing to undo.
-// Otherwise it returns "". That is how a handler fares if a crash has lost the transaction's begin, and the note lets the
+// Otherwise it returns "". If a crash has lost the transaction's begin, every write is refused, and the note lets the
 // initiator report a clean rollback.
 func (s *Scope) NoWorkNote(final ext.Receipt) string {
 	s.mu.Lock()

@@ -55,3 +55,23 @@ func (n *NestedTries) Cancel(ctx context.Context) {
 		cancel(ctx)
 	}
 }
+
+// StartedNoAction records that the call has started no action, directly or through other calls.
+func (c *Call) StartedNoAction() {
+	s := c.scope
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.record.StartedNoAction()
+}
+
+// MayHaveStartedActions reports whether another service may have started an action on the scope's behalf. The result is
+// meaningful only in or below a Run in a try, because other calls do not record StartedNoAction.
+func (s *Scope) MayHaveStartedActions() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// A service that has forwarded the request's header may have actions of its own.
+	return s.ledger.MayHaveStartedActions() || s.config.ForwardedPath != ""
+}

@@ -64,6 +64,8 @@ type Scope struct {
 	ledger  ledger.Ledger // records branches and calls, and computes the receipt
 	tracker tracker       // counts the running tasks and operations
 	shared  sharedWork    // the XA branches that the scope's statements share
+	// failedWork is set by NoteFailedWork.
+	failedWork []ext.Work
 	// probedCalls holds the calls for which SetProbe was called, in that order.
 	probedCalls []*Call
 	// unreportedCalls holds the calls without a receipt that are reported only after a rollback. See ReportUnverified.

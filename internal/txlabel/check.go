@@ -23,8 +23,10 @@ type Check struct {
 	// RetryOf and Inside are sent with a begin. RetryOf is the XID of the transaction that the new transaction retries,
 	// and Inside is the XID of a suspended outer transaction. See ext.Begin.
 	RetryOf, Inside string
-	// Once is sent with a begin if its Key is set.
-	Once CallKey
+	// NoActions is sent with a begin, and RefusesActions is true if the coordinator honours it. See ext.Begin.
+	NoActions, RefusesActions bool
+	// CallKey is sent with a begin if its Key is set.
+	CallKey CallKey
 	// Answered is true if the coordinator has responded to the request itself. It is false if the outcome is unknown,
 	// or known only from a status query.
 	Answered bool

@@ -127,6 +127,12 @@ func NoWorkNote(transaction int64) string { return strconv.FormatInt(transaction
 // its reply is not taken for a cached one. It follows the receipt in Qiao-Receipt, after a comma.
 func LookupNote(transaction int64) string { return strconv.FormatInt(transaction, 10) + " looked-up" }
 
+// NoActionsNote returns the note by which a handler below a Run in a try confirms that neither it nor its calls have
+// started an action (see Begin.NoActions). It follows the final receipt in Qiao-Receipt, after a comma.
+func NoActionsNote(transaction int64) string {
+	return strconv.FormatInt(transaction, 10) + " no-actions"
+}
+
 // MaxCallTimeout is the largest value of the parameter "timeout" in Qiao-Call. This value also means that the caller
 // has no timeout.
 const MaxCallTimeout = 24 * time.Hour

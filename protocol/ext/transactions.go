@@ -64,6 +64,9 @@ type Begin struct {
 	// holds, so the lock queries CheckDecided and CheckRead report a deadlock in
 	// that case.
 	Inside string `head:"qiao-inside"`
+	// The transaction runs inside a try, and commits before the try's transaction is decided. So the node refuses its
+	// branches of the types TCC and SAGA_ANNOTATION, which would be final too early.
+	NoActions bool `head:"qiao-no-actions"`
 	// The transaction may commit only if the rows that it has read are unchanged. Unless the response has the same flag,
 	// the node cannot validate reads, and the client must not use the transaction.
 	Repeatable bool `head:"qiao-repeatable"`
@@ -86,6 +89,7 @@ func (e Begin) Head() Head {
 		protocol.HeadTimeout, e.Timeout.text(),
 		protocol.HeadRetryOf, e.RetryOf,
 		protocol.HeadInside, e.Inside,
+		protocol.HeadNoActions, flagText(e.NoActions),
 		protocol.HeadCallKey, e.CallKey,
 		protocol.HeadAttempt, numberText(e.Attempt, e.Attempt != 0),
 		protocol.HeadKeep, e.Keep.text(),
@@ -107,6 +111,7 @@ func ParseBegin(h Head) Begin {
 		Timeout:     Millis{timeout, valid},
 		RetryOf:     h[protocol.HeadRetryOf],
 		Inside:      h[protocol.HeadInside],
+		NoActions:   h[protocol.HeadNoActions] != "",
 		Repeatable:  h[protocol.HeadRepeatable] != "",
 	}
 }
@@ -141,6 +146,8 @@ type Begun struct {
 	// The XID of an earlier transaction that has the request's `qiao-call-key`. No transaction has begun, and the XID in
 	// the body is empty.
 	KeyHolder string `head:"qiao-holder"`
+	// The node honours the request's `qiao-no-actions`.
+	NoActions bool `head:"qiao-no-actions"`
 	Verdict
 }
 
@@ -149,13 +156,17 @@ func (e Begun) Head() Head {
 	return putNonEmpty(e.Verdict.Head(),
 		protocol.HeadTimeout, e.Timeout.text(),
 		protocol.HeadAttempt, numberText(e.Attempt, e.Attempt != 0),
+		protocol.HeadNoActions, flagText(e.NoActions),
 		protocol.HeadHolder, e.KeyHolder)
 }
 
 // ParseBegun decodes h.
 func ParseBegun(h Head) Begun {
 	echoed := ParseBegin(h)
-	return Begun{Timeout: echoed.Timeout, Attempt: echoed.Attempt, KeyHolder: h[protocol.HeadHolder], Verdict: ParseVerdict(h)}
+	return Begun{
+		Timeout: echoed.Timeout, Attempt: echoed.Attempt, NoActions: echoed.NoActions,
+		KeyHolder: h[protocol.HeadHolder], Verdict: ParseVerdict(h),
+	}
 }
 
 // Commit is sent with GlobalCommit.

@@ -1,5 +1,36 @@
 package ext
 
+import (
+	"strconv"
+	"strings"
+)
+
+// maxFailedScopes limits the scopes in a FailedWorkNote, which shares a reply's header with the receipt.
+const maxFailedScopes = 8
+
+// FailedWorkNote returns the note by which a handler lists the failed work that its receipt leaves out, so that the
+// initiator can check that a rollback covers it. It follows the final receipt in Qiao-Receipt, after a comma.
+func FailedWorkNote(transaction int64, failed []Work) string {
+	text := append(strconv.AppendInt(nil, transaction, 10), " undo"...)
+	for _, w := range failed[:min(len(failed), maxFailedScopes)] {
+		text = appendPair(append(text, ' '), w.Scope, w.Branches)
+	}
+	return string(text)
+}
+
+// ParseFailedWorkNote returns the work in a FailedWorkNote of the transaction, or nil if text is no such note.
+func ParseFailedWorkNote(text string, transaction int64) []Work {
+	id, scopes, isNote := strings.Cut(text, " undo ")
+	if !isNote {
+		return nil
+	}
+	r, _ := ParseReceipt(id + " " + scopes)
+	if r.Transaction != transaction {
+		return nil
+	}
+	return r.Scopes
+}
+
 // Misses reports whether the rollback leaves out a branch that known counts. It returns false if e has no receipt.
 func (e Undoing) Misses(known Receipt) bool {
 	covered, ok := ParseReceipt(e.Branches)

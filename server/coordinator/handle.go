@@ -183,6 +183,9 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 	if longTimeout.Valid {
 		labels = labels.With(storage.LabelTimeout, strconv.FormatInt(longTimeout.N, 10))
 	}
+	if extension.NoActions {
+		labels = labels.With(storage.LabelNoActions, "1")
+	}
 	labels = withXIDLabel(labels, storage.LabelRetryOf, extension.RetryOf)
 	labels = withXIDLabel(labels, storage.LabelInside, extension.Inside)
 
@@ -197,6 +200,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.
 	if extension.CallKey != "" {
 		b.attempt = extension.Attempt
 	}
+	b.noActions = extension.NoActions
 	b.repeatable = extension.Repeatable && c.tracksReads()
 	if extension.KeepAlive {
 		b.lease = new(from.lease())
@@ -214,7 +218,8 @@ func (b *beginRequest) submit(id int64, err error) {
 		b.onReply(txn.Reply{}, err)
 		return
 	}
-	b.event.XID, b.event.ID = xid.New(b.c.cfg.Address, id), id
+	b.event.ID = id
+	b.event.XID = xid.New(b.c.cfg.Address, id)
 	b.c.enqueue(b.event.XID, &b.event, b)
 }
 
@@ -238,6 +243,8 @@ type beginRequest struct {
 	checked bool // the client asks whether this node can compare the branches with its list of work at the commit
 	// repeatable is true if the client asks for repeatable reads, and this node can validate them.
 	repeatable bool
+	// noActions is the request's ext.Begin.NoActions.
+	noActions bool
 	// attempt is the request's ext.Begin.Attempt, if it has a call key.
 	attempt int64
 	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
@@ -272,7 +279,10 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 		if b.repeatable {
 			c.repeatable.begin(result.XID, b.event.Labels.Get(storage.LabelRetryOf))
 		}
-		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked, Validates: b.repeatable}, Timeout: b.longTimeout, Attempt: b.attempt}.Head())
+		b.reply(result, ext.Begun{
+			Verdict: ext.Verdict{Compared: b.checked, Validates: b.repeatable},
+			Timeout: b.longTimeout, Attempt: b.attempt, NoActions: b.noActions,
+		}.Head())
 		return
 	}
 	// Pass an empty Reply, so that a refusal is not reported as permanent: if the XID was in use, a retry gets a new

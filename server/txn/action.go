@@ -264,6 +264,11 @@ var (
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"branch of %s refused: %v", st.state.XID, st.event.(*Register).check())
 	}}
+	refuseActionInsideTry = action{isEffect: true, name: "refuse: it would be confirmed too early", run: func(st *step) {
+		st.refuse(protocol.ExceptionBranchRegisterFailed,
+			"%s is a Run in a try, so the action would be confirmed before the try: "+
+				"call this service outside of that Run, or give the Run the propagation tm.Supports", st.state.XID)
+	}}
 	refuseMaxBranches = action{isEffect: true, name: "refuse: too many branches", run: func(st *step) {
 		refusal := st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"global transaction %s has %d branches, as many as max-branches allows: divide its work among several transactions, or raise that setting of the coordinator",

@@ -79,6 +79,9 @@ var (
 	malformed = &condition{"the registration is malformed", func(st *step) bool {
 		return st.event.(*Register).check() != nil
 	}}
+	actionInsideTry = &condition{"an action joins a transaction that runs inside a try", func(st *step) bool {
+		return isAction(st.event.(*Register).Type) && st.state.Global.Labels.Get(storage.LabelNoActions) != ""
+	}}
 	atMaxBranches = &condition{"the transaction has as many branches as it may", func(st *step) bool {
 		return len(st.state.Branches) >= st.MaxBranches
 	}}

@@ -9,7 +9,7 @@ import (
 // IsFailedTry reports whether b is a TCC try or a compensable call that has not succeeded. Its service answers a commit
 // request by running the cancel: see ext.CancelOnly.
 func IsFailedTry(b *storage.Branch) bool {
-	return (b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation) && ext.IsCancelOnly(b.ApplicationData)
+	return isAction(b.Type) && ext.IsCancelOnly(b.ApplicationData)
 }
 
 // cancelsHarmlessly reports whether b is a failed try whose cancel cannot affect work that a commit keeps. Another branch of

@@ -47,6 +47,11 @@ func isAsynchronous(b *storage.Branch) bool {
 	return m.asynchronous
 }
 
+// isAction reports whether t is the type of a TCC action or a compensable call.
+func isAction(t protocol.BranchType) bool {
+	return t == protocol.TypeTCC || t == protocol.TypeSagaAnnotation
+}
+
 // sagaNamePrefix begins the transaction name of a saga. It identifies a saga that has no branch yet (Java:
 // org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
 const sagaNamePrefix = "$Saga_"

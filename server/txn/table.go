@@ -131,6 +131,7 @@ var registrations = []transition{
 	{on: onRegister, when: claimedByOther, do: []action{reply}},
 	{on: onRegister, when: alreadyRegistered, do: []action{replyRegistered}},
 	{on: onRegister, when: malformed, do: []action{refuseMalformed}},
+	{on: onRegister, when: actionInsideTry, do: []action{refuseActionInsideTry}},
 	{on: onRegister, when: atMaxBranches, do: []action{refuseMaxBranches}},
 	{on: onRegister, do: []action{addBranch, replyBranch}},
 }

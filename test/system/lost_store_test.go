@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -26,6 +27,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm/compensation"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
@@ -57,7 +59,14 @@ func openForgetfulBank(t *testing.T) *forgetfulBank {
 		if r.URL.Path == "/quote" {
 			return
 		}
+		if path, ok := strings.CutPrefix(r.URL.Path, "/relay"); ok {
+			b.call(r.Context(), path)
+			return
+		}
 		_, err := b.called.ExecContext(r.Context(), "UPDATE account SET balance = balance - 30 WHERE name = 'cy'")
+		if r.URL.Path == "/task" {
+			_ = tm.Go(r.Context(), func(context.Context) error { return errDeclined })
+		}
 		if err != nil || r.URL.Path == "/fail" {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
@@ -111,8 +120,8 @@ func (b *forgetfulBank) debit(ctx context.Context, name string) {
 	require.NoError(b.t, err)
 }
 
-// call makes the called service debit Cy. With the path /fail, it then replies with an error. With /quote, it writes
-// nothing.
+// call makes the called service debit Cy. With the path /fail, it then replies with an error, and with /task, one of its
+// goroutines fails. With /quote, it writes nothing. The prefix /relay adds a handler in between, which ignores errors.
 func (b *forgetfulBank) call(ctx context.Context, path string) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, b.calledURL+path, nil)
 	require.NoError(b.t, err)
@@ -225,15 +234,46 @@ func TestRunAfterTheStoreHasGoneBack(t *testing.T) {
 }
 
 func TestRunNoticesTheLostBranchOfAFailedCall(t *testing.T) {
+	for _, path := range []string{"/fail", "/task", "/relay/fail", "/relay/relay/task"} {
+		t.Run(path, func(t *testing.T) {
+			b := openForgetfulBank(t)
+			err := b.q.Run(t.Context(), "transfer", func(ctx context.Context) error {
+				older := b.snapshot()
+				b.call(ctx, path)
+				b.restartOn(older)
+				return errDeclined
+			})
+			assert.ErrorIs(t, err, errDeclined)
+			assert.ErrorIs(t, err, qiao.ErrHeuristic)
+		})
+	}
+}
+
+// The second call continues in the branch of the first, which was reported as failed.
+func TestRunCompensatesALostCallThatSucceededAfterAFailure(t *testing.T) {
 	b := openForgetfulBank(t)
-	err := b.q.Run(t.Context(), "transfer", func(ctx context.Context) error {
-		older := b.snapshot()
-		b.call(ctx, "/fail")
-		b.restartOn(older)
+	var calls, compensations atomic.Int64
+	book, err := compensation.Register(t.Context(), b.q.Client().RM(), compensation.Action[int, int]{
+		Name: "book",
+		Call: func(context.Context, int) (int, error) {
+			if calls.Add(1) == 1 {
+				return 0, errDeclined
+			}
+			return 0, nil
+		},
+		Compensate: func(context.Context, int) error { compensations.Add(1); return nil },
+	})
+	require.NoError(t, err)
+	err = b.q.Run(t.Context(), "trip", func(ctx context.Context) error {
+		_, err := book.Call(ctx, 1)
+		require.ErrorIs(t, err, errDeclined)
+		_, err = book.Call(ctx, 1)
+		require.NoError(t, err)
+		b.restartOn(b.t.TempDir())
 		return errDeclined
 	})
-	assert.ErrorIs(t, err, errDeclined)
-	assert.ErrorIs(t, err, qiao.ErrHeuristic)
+	assert.Equal(t, errDeclined, err)
+	assert.EqualValues(t, 1, compensations.Load())
 }
 
 func TestAnUncheckedCommitReportsALostBranch(t *testing.T) {
@@ -257,6 +297,7 @@ func TestARollbackAfterARestartIsClean(t *testing.T) {
 		x = xid.FromContext(ctx)
 		b.debit(ctx, "ann")
 		b.call(ctx, "/fail")
+		b.call(ctx, "/relay/task")
 		b.restartOn(b.dir)
 		return errDeclined
 	})

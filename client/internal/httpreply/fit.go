@@ -45,14 +45,15 @@ func Fit(receipt string, headers ...http.Header) string {
 
 // shorten implements Fit for a receipt that is longer than room.
 func shorten(receipt string, room int) string {
-	receiptText, note, _ := strings.Cut(receipt, ",")
+	receiptText, notes, _ := strings.Cut(receipt, ",")
+	note, _, _ := strings.Cut(notes, ",")
 	parsed, ok := ext.ParseReceipt(receiptText)
 	if !ok {
 		return receipt
 	}
 	repeatable := ", " + ext.RepeatableNote(parsed.Transaction)
-	if rest, found := strings.CutSuffix(receipt, repeatable); found { // Without this note, the transaction could not commit.
-		return shorten(rest, room-len(repeatable)) + repeatable
+	if before, after, found := strings.Cut(receipt, repeatable); found { // Without this note, the transaction could not commit.
+		return shorten(before+after, room-len(repeatable)) + repeatable
 	}
 	// A note about a hidden error (an exception behind a success status) may follow the receipt. The note has priority
 	// over the list of scopes, which can be compacted. If the note does not fit, we first omit the name of the call,

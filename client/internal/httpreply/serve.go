@@ -68,6 +68,8 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 		// Replace the buffered reply with an error, and drop the headers that the handler has set.
 		clear(base.Header())
 		maps.Copy(base.Header(), originalHeader)
+		_, notes, _ := strings.Cut(receipt, ", ") // The reply has no receipt to revoke, but its notes list the failed work.
+		setReceipt(base.Header(), carry.KeyReceipt, notes)
 		http.Error(base, errdoc.Strip(err.Error()), http.StatusInternalServerError)
 	case w.status == 0:
 		// The handler wrote nothing. Outer middleware may still write the reply, as Echo does for errors, so only set

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -40,6 +41,8 @@ type Call struct {
 	mayOutlast bool
 	// leftNoWork is true if the call is known to have registered no branch, directly or through other calls.
 	leftNoWork bool
+	// startedNoAction is set by StartedNoAction.
+	startedNoAction bool
 	// lookedUp is set by NoteLookup.
 	lookedUp bool
 }
@@ -125,6 +128,14 @@ func (c *Call) MayOutlast() { c.mayOutlast = true }
 
 // LeftNoWork records that the call has registered no branch, directly or through other calls.
 func (c *Call) LeftNoWork() { c.leftNoWork = true }
+
+// StartedNoAction records that the call has started no TCC action or compensable call, directly or through other calls.
+func (c *Call) StartedNoAction() { c.startedNoAction = true }
+
+// MayHaveStartedActions reports whether another service may have started an action on the scope's behalf.
+func (l *Ledger) MayHaveStartedActions() bool {
+	return l.handedOn || slices.ContainsFunc(l.calls, func(c *Call) bool { return !c.startedNoAction })
+}
 
 // Settle records the outcome of c, and replaces any earlier outcome together with its contribution to the receipt. A
 // Verified call contributes the reply's receipt. An Unverified or Replayed call contributes its own path as unverified.
