@@ -81,6 +81,7 @@ func TestStores(t *testing.T) {
 			t.Run("an instance comes back as it was written", func(t *testing.T) { testRoundTrip(t, s) })
 			t.Run("what must not be written is not", func(t *testing.T) { testRefusals(t, s) })
 			t.Run("a bad batch takes no other with it", func(t *testing.T) { testGroup(t, s) })
+			t.Run("fences", func(t *testing.T) { testFences(t, s) })
 			t.Run("signals", func(t *testing.T) { testSignals(t, s) })
 			t.Run("definitions", func(t *testing.T) { testDefinitions(t, s) })
 			t.Run("old instances", func(t *testing.T) { testPurge(t, db, s) })
@@ -93,6 +94,7 @@ func TestStores(t *testing.T) {
 		testRoundTrip(t, s)
 		testRefusals(t, s)
 		testGroup(t, s)
+		testFences(t, s)
 		testSignals(t, s)
 		testDefinitions(t, s)
 	})
@@ -186,6 +188,41 @@ func testRefusals(t *testing.T, s sagalog.Store) {
 	assert.Equal(t, machine.Running, log.Instance.Status)
 	taken.Live, taken.Status, taken.Ended = false, machine.Failed, began.Add(time.Hour)
 	require.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: &taken}))
+}
+
+func testFences(t *testing.T, s sagalog.Store) {
+	write := func(b machine.Batch) error { return s.Write(t.Context(), &b) }
+	fence := func(read, parent *machine.Instance) (*machine.Instance, error) {
+		fenced := *read
+		fenced.Updated = read.Updated.Add(time.Millisecond)
+		return &fenced, write(machine.Batch{Restart: &fenced, Before: read.Updated, FenceOnly: true, Guard: parent})
+	}
+	read, nested := instance("fenced"), instance("nested in fenced")
+	nested.ParentID = "fenced:r1"
+	require.NoError(t, write(machine.Batch{Insert: read}))
+	require.NoError(t, write(machine.Batch{Insert: nested, Guard: read}))
+	owned := *read
+	owned.Compensation = machine.Running
+	require.NoError(t, write(machine.Batch{Note: &owned}))
+
+	parent, err := fence(read, nil)
+	require.NoError(t, err)
+	assert.ErrorIs(t, write(machine.Batch{Note: &owned}), sagalog.ErrTaken)
+	log, err := s.Load(t.Context(), read.ID)
+	require.NoError(t, err)
+	assert.Equal(t, machine.Running, log.Instance.Compensation, "the fence keeps what the owner has written")
+
+	_, err = fence(nested, &owned)
+	assert.ErrorIs(t, err, sagalog.ErrTaken, "the former owner of the parent")
+	nested, err = fence(nested, parent)
+	require.NoError(t, err)
+
+	for _, i := range []*machine.Instance{nested, parent} {
+		i.Live, i.Status, i.Ended = false, machine.Unknown, began.Add(time.Hour)
+		require.NoError(t, write(machine.Batch{Finish: i}))
+		_, err = fence(i, nil)
+		assert.ErrorIs(t, err, sagalog.ErrTaken, "it has ended")
+	}
 }
 
 // testGroup writes many batches concurrently. Every seventh batch has a duplicate business key, and must fail without
