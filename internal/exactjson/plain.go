@@ -38,7 +38,7 @@ func isPlain(t reflect.Type, depth int) bool {
 
 // EncodePlain is like [EncodeDynamic] for a value whose type is plain. It is faster, because it does not decode the JSON.
 func EncodePlain(v any) ([]byte, error) {
-	data, err := json.Marshal(v)
+	data, err := Marshal(v)
 	if err != nil || bytes.Contains(data, []byte(`\ufffd`)) || bytes.ContainsRune(data, utf8.RuneError) { // It replaces invalid UTF-8.
 		return EncodeDynamic(v)
 	}
