@@ -5,8 +5,11 @@ import (
 	"strings"
 )
 
-// secretName matches the names of parameters that hold secrets, such as sslpassword and trustCertificateKeyStorePassword.
-const secretName = `\w*(?:password|passwd|pwd|passphrase|secret|token|sslfactoryarg)\w*`
+const (
+	secretWords = "password|passwd|pwd|passphrase|secret|token|sslfactoryarg"
+	// secretName matches the names of parameters that hold secrets, such as sslpassword and trustCertificateKeyStorePassword.
+	secretName = `\w*(?:` + secretWords + `)\w*`
+)
 
 var (
 	// urlStart matches the scheme of a URL, which precedes the credentials.
@@ -29,11 +32,7 @@ const credentialMask = "***"
 // resource IDs. Clients that use seata-go identify a database by its full DSN, so call it before you put a resource ID
 // into an error, a log or a web page. Do not use it for IDs that are stored or sent, which must stay unchanged.
 func HideCredentials(ids string) string {
-	if !strings.ContainsAny(ids, "@=") {
-		return ids
-	}
-	if !strings.Contains(ids, "@") && !namedCredentials.MatchString(ids) {
-		// This is a fast path for common IDs such as "…?currentSchema=shop".
+	if !mayHaveCredentials(ids) {
 		return ids
 	}
 	list := splitIDs(ids)
@@ -41,6 +40,21 @@ func HideCredentials(ids string) string {
 		list[i] = hideCredentialsInID(id)
 	}
 	return strings.Join(list, ",")
+}
+
+// mayHaveCredentials rules out common IDs such as "…?currentSchema=shop". It runs for every branch, so it avoids the
+// regular expressions.
+func mayHaveCredentials(ids string) bool {
+	if !strings.ContainsAny(ids, "@=") {
+		return false
+	}
+	lower := strings.ToLower(ids)
+	for word := range strings.SplitSeq("@|user|"+secretWords, "|") {
+		if strings.Contains(lower, word) {
+			return true
+		}
+	}
+	return false
 }
 
 // splitIDs splits a list of resource IDs at its commas. If a secret in a URL's query contains commas, it leaves out the

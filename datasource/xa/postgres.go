@@ -180,7 +180,9 @@ var notificationPattern = regexp.MustCompile(`(?i)(^|;)(\s|/\*.*?\*/|--.*\n)*(LI
 // notifications. PostgreSQL cannot prepare those, and in a branch that writes nothing they would take effect before the
 // global commit.
 func (d *postgresDatabase) checkInBranch(query string) error {
-	if notificationPattern.MatchString(query) {
+	lower := strings.ToLower(query)
+	mayNotify := strings.Contains(lower, "listen") || strings.Contains(lower, "notify") // The pattern is much slower.
+	if mayNotify && notificationPattern.MatchString(query) {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
 			Remedy: "notify when it has committed, such as in a tm.Hook's AfterCommit"}
 	}
