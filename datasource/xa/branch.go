@@ -114,15 +114,16 @@ func (r *registry) begin(tx *localTx, xid string, session sessionID) *branch {
 	return b
 }
 
-// find returns the branch with the origin of a phase-two request, or nil. ranHere reports whether the branch's phase one
-// ran in this process. If ranHere is true and found is nil, the branch has failed or phase two has already finished it.
-func (r *registry) find(o origin) (found *branch, ranHere bool) {
-	if o.Process != r.process {
+// find returns the branch with the given application data, or nil. ranHere reports whether the branch's phase one ran
+// in this process. If ranHere is true and found is nil, the branch has failed or phase two has already finished it.
+func (r *registry) find(data string) (found *branch, ranHere bool) {
+	number, ranHere := branchNumberIn(data, r.process)
+	if !ranHere {
 		return nil, false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.branches[o.Branch], true
+	return r.branches[number], true
 }
 
 // holdersIn returns the branches of global transaction xid that keep locks until its phase two, except for the waiting

@@ -43,6 +43,11 @@ func TestOrigin(t *testing.T) {
 	read, ok := originOf(o.String())
 	require.True(t, ok)
 	assert.Equal(t, o, read)
+	number, ok := branchNumberIn(o.String(), "p")
+	assert.True(t, ok)
+	assert.Equal(t, o.Branch, number)
+	_, ok = branchNumberIn(o.String(), "q")
+	assert.False(t, ok, "another process")
 	for _, data := range []string{"", "{}", `{"autoCommit":false}`, `{"qiao-xa":`, `{"qiao-xa":{}}`, `{"qiao-xa":7}`} {
 		_, ok := originOf(data)
 		assert.False(t, ok, data)

@@ -2,6 +2,7 @@ package xa
 
 import (
 	"encoding/json"
+	"strconv"
 	"strings"
 )
 
@@ -39,6 +40,15 @@ type sessionID struct {
 func (o origin) String() string {
 	text, _ := json.Marshal(map[string]origin{"qiao-xa": o}) // numbers and strings always encode
 	return string(text)
+}
+
+// branchNumberIn returns the origin's Branch from application data that the given process has written. It is much faster
+// than originOf.
+func branchNumberIn(data, process string) (number uint64, ok bool) {
+	rest, ok := strings.CutPrefix(data, `{"qiao-xa":{"process":"`+process+`","branch":`)
+	digits, _, _ := strings.Cut(rest, ",")
+	number, err := strconv.ParseUint(digits, 10, 64)
+	return number, ok && err == nil
 }
 
 // originOf parses a branch's application data. ok is false if the data was not written by this package, as for a Java

@@ -78,8 +78,7 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action phaseTwoAction) (protocol.BranchStatus, error) {
 	n := branchName{request.XID, request.ID}
 	r.budget.Watch(r.failoverWatcher) // Keep watching the database for failovers.
-	origin, _ := originOf(request.ApplicationData)
-	b, ranHere := r.branches.find(origin)
+	b, ranHere := r.branches.find(request.ApplicationData)
 	if b != nil && !r.awaitPhaseOne(ctx, b, action) {
 		return action.retryable, fmt.Errorf("%s %v: %w", action.verb, n, errPhaseOneRunning)
 	}
@@ -88,6 +87,12 @@ func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action ph
 		return action.done, nil
 	}
 
+	var origin origin
+	if b != nil {
+		origin = b.origin
+	} else {
+		origin, _ = originOf(request.ApplicationData)
+	}
 	local := r.localStateOf(b, ranHere)
 	if local.prepared {
 		firstAttempt := !b.phaseTwoTried.Swap(true)
