@@ -57,18 +57,10 @@ func TestNoMessageIsSentForWorkThatACancelUndoes(t *testing.T) {
 	}
 }
 
-// A fence hides the transaction from a Run and from a service that its try calls. These write to a second database,
-// because SQLite has one writer at a time.
+// A fence hides the transaction from a Run and from a service that its try calls.
 func TestNoMessageIsSentBelowAFencedTry(t *testing.T) {
 	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
-	db, err := w.q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
-	require.NoError(t, err)
-	require.NoError(t, outbox.CreateTables(t.Context(), db, "sqlite"))
-	box, err := outbox.Open(t.Context(), db, "sqlite")
-	require.NoError(t, err)
-	put := func(ctx context.Context, _ outbox.Execer) error {
-		return box.Put(ctx, db, outbox.Message{Topic: "reserved"})
-	}
+	put, box := putInOwnDatabase(t, w)
 	suspended := func(body work) work {
 		return func(ctx context.Context, db outbox.Execer) error {
 			ctx, _ = tm.Suspend(ctx)
@@ -107,4 +99,32 @@ func TestNoMessageIsSentBelowAFencedTry(t *testing.T) {
 			assert.Equal(t, 1, n, "in the cancel")
 		})
 	}
+}
+
+// A saga without a coordinator keeps the context of its caller. Its compensation is never undone, so it may send messages.
+func TestACompensationBelowAFencedTrySendsItsMessage(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	put, box := putInOwnDatabase(t, w)
+	var undo outcome
+	order := w.codeSaga(w.standalone, nothing, undo.absorb(sequence(put, w.remote(put))), decline)
+
+	err := w.runToEnd(t, w.try(w.action(true, w.remote(order), nothing, nothing)), nothing)(t.Context(), w.db)
+	require.ErrorContains(t, err, errDeclined.Error())
+	require.NoError(t, undo.get(t))
+	backlog, err := box.Backlog(t.Context())
+	require.NoError(t, err)
+	assert.EqualValues(t, 2, backlog.Waiting)
+}
+
+// putInOwnDatabase returns work that puts a message into the outbox of a second database. A fenced try can call it,
+// although SQLite has one writer at a time.
+func putInOwnDatabase(t *testing.T, w *world) (work, *outbox.Outbox) {
+	db, err := w.q.OpenDB(t.Context(), "sqlite", testenv.SQLite(t))
+	require.NoError(t, err)
+	require.NoError(t, outbox.CreateTables(t.Context(), db, "sqlite"))
+	box, err := outbox.Open(t.Context(), db, "sqlite")
+	require.NoError(t, err)
+	return func(ctx context.Context, _ outbox.Execer) error {
+		return box.Put(ctx, db, outbox.Message{Topic: "reserved"})
+	}, box
 }

@@ -81,6 +81,9 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 		// Leave the transaction of the caller of Forward or Compensate, whose rollback would contradict the log. This also
 		// makes a strict data source accept the step's writes.
 		ctx = xid.NewContext(ctx, "")
+	} else if c.Compensates != "" && xid.Active(ctx) == "" {
+		// Drop the mark of a fenced try that has started the saga. A compensation is never undone, so it may send messages.
+		ctx = xid.Settling(xid.NewContext(ctx, ""), xid.Owner(ctx))
 	}
 	call := func() error { return t.Protect(c.Instance, description, func() error { return run(ctx) }) }
 	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil { // This acts only in tests.
