@@ -67,7 +67,7 @@ func TestAnActionCannotWriteWithoutTheFence(t *testing.T) {
 	})
 }
 
-func TestWhatAnActionMayDoWithoutTheFence(t *testing.T) {
+func TestAnUnfencedActionMayReadAndWriteIndependently(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
 		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn})
 		write := func(row int, leave func(context.Context) context.Context) work {

@@ -111,23 +111,14 @@ func TestAnActionOnFreeRowsNeedsNoUndoLog(t *testing.T) {
 
 // Two transactions hold different rows of one table, and their cancels call a procedure that writes to that table.
 func TestCancelsWithProceduresDoNotWaitForEachOther(t *testing.T) {
-	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
-		create := map[string]string{"mysql": "CREATE PROCEDURE refund() %s", "pgx": "CREATE PROCEDURE refund() LANGUAGE sql AS '%s'"}[driver]
-		if create == "" {
-			return // SQLite has no procedures.
-		}
+	forEachDatabaseWithProcedures(t, func(t *testing.T, driver, dsn string) {
 		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn})
 		refunds := w.newRow(t)
-		w.setUp(t, fmt.Sprintf(create, fmt.Sprintf("UPDATE account SET n = n + 1 WHERE id = %d", refunds)))
+		w.setUp(t, createProcedure(driver, "refund", fmt.Sprintf("UPDATE account SET n = n + 1 WHERE id = %d", refunds)))
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		var tried, ended sync.WaitGroup
-		tried.Add(2)
-		awaitOther := func(context.Context, outbox.Execer) error {
-			tried.Done()
-			tried.Wait()
-			return nil
-		}
+		var ended sync.WaitGroup
+		awaitOther := barrier(2)
 		for range 2 {
 			order := w.runToEnd(t, add(w.newRow(t), 1), w.try(w.action(true, nothing, nothing, statement("CALL refund()"))), awaitOther, decline)
 			ended.Go(func() { assert.Equal(t, errDeclined, order(ctx, w.db)) })

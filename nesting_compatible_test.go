@@ -30,36 +30,37 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 	type sqlCase struct {
 		name, text string // text adds 10 to the sum of the table other
 		schema     []string
+		refusal    error // the error of the statement in a Run, which could not undo it
 	}
 	keyed := func(more ...string) []string {
 		return append([]string{"CREATE TABLE other (id INT PRIMARY KEY, n INT)"}, more...)
 	}
 	const update = "UPDATE other SET n = n + 10"
 	common := []sqlCase{
-		{"keyless table", update, []string{"CREATE TABLE other (id INT, n INT)"}},
-		{"changed key", update + ", id = id + 1", keyed()},
+		{"keyless table", update, []string{"CREATE TABLE other (id INT, n INT)"}, datasource.ErrNoPrimaryKey},
+		{"changed key", update + ", id = id + 1", keyed(), datasource.ErrPrimaryKeyChanged},
 	}
 	const movingUpsert = "INSERT INTO other SELECT max(id), 0 FROM other WHERE true ON CONFLICT (id) DO UPDATE SET id = excluded.id + 1, n = other.n + 10"
 	special := map[string][]sqlCase{
 		"sqlite": {
-			{"script", "CREATE TABLE IF NOT EXISTS extra (n INT); " + update, keyed()},
-			{"upsert", movingUpsert, keyed()},
+			{"script", "CREATE TABLE IF NOT EXISTS extra (n INT); " + update, keyed(), datasource.ErrUnsupported},
+			{"upsert", movingUpsert, keyed(), datasource.ErrPrimaryKeyChanged},
 		},
 		"mysql": {
-			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() " + update)},
-			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS INT DETERMINISTIC BEGIN " + update + "; RETURN 1; END")},
-			{"MyISAM", update, keyed("ALTER TABLE other ENGINE = MyISAM")},
+			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() " + update), datasource.ErrUnsupported},
+			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS INT DETERMINISTIC BEGIN " + update + "; RETURN 1; END"), datasource.ErrUnsupported},
+			{"MyISAM", update, keyed("ALTER TABLE other ENGINE = MyISAM"), datasource.ErrUnsupported},
 			{"upsert", "INSERT INTO other (id, n) VALUES (FLOOR(RAND() * 1e9), 0) ON DUPLICATE KEY UPDATE id = VALUES(id), n = n + 10",
-				keyed("ALTER TABLE other ADD u INT NOT NULL DEFAULT 1 UNIQUE")},
+				keyed("ALTER TABLE other ADD u INT NOT NULL DEFAULT 1 UNIQUE"), datasource.ErrPrimaryKeyChanged},
 		},
 		"pgx": {
-			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() LANGUAGE sql AS '" + update + "'")},
-			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS void LANGUAGE sql AS '" + update + "'")},
-			{"upsert", movingUpsert, keyed()},
+			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() LANGUAGE sql AS '" + update + "'"), datasource.ErrUnsupported},
+			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS void LANGUAGE sql AS '" + update + "'"), datasource.ErrUnsupported},
+			{"upsert", movingUpsert, keyed(), datasource.ErrPrimaryKeyChanged},
 		},
 	}
 	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
-		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn, LocalTables: "other"})
+		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn})
 		for _, c := range append(special[driver], common...) {
 			t.Run(c.name, func(t *testing.T) {
 				w.setUp(t, "DROP TABLE IF EXISTS other")
@@ -77,7 +78,7 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 				}
 				allStyles := sequence(unusual, prepared, w.localTx(unusual, add(row, 1), unusual))
 				require.NoError(t, w.inStep(t, allStyles))
-				require.NotErrorIs(t, w.inStep(t, w.run(unusual, decline)), errDeclined, "a Run refuses the statement")
+				require.ErrorIs(t, w.inStep(t, w.run(unusual)), c.refusal)
 				require.NoError(t, w.runToEnd(t, w.try(w.action(true, unusual, unusual, nothing)))(t.Context(), w.db))
 				assert.Equal(t, 60, w.number(t, "SELECT sum(n) FROM other"))
 				assert.Equal(t, 1, w.balance(t, row))
@@ -381,11 +382,18 @@ func TestStepsOnNativePgx(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			before := w.balance(t, row)
 			assert.NoError(t, w.inStep(t, write))
-			assert.Error(t, w.inStep(t, w.run(write, decline)))
+			written := 1
+			if name == "statement" {
+				assert.NoError(t, w.inStep(t, w.run(write)))
+				assert.ErrorIs(t, w.inStep(t, w.run(write, decline)), errDeclined)
+				written++
+			} else { // AT supports neither DO nor a custom BEGIN.
+				assert.ErrorIs(t, w.inStep(t, w.run(write)), datasource.ErrUnsupported)
+			}
 			rollBack := w.hold(t, add(row, 10))
 			assert.ErrorIs(t, w.inStep(t, write), qiao.ErrLockConflict)
 			rollBack()
-			assert.Equal(t, before+1, w.balance(t, row))
+			assert.Equal(t, before+written, w.balance(t, row))
 		})
 	}
 	copyRow := func(ctx context.Context, _ outbox.Execer) error {
@@ -521,15 +529,11 @@ func TestRunInAStepRefusesALocalTable(t *testing.T) {
 }
 
 func TestAProcedureInAStepWaitsForTheHoldersOfItsTables(t *testing.T) {
-	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
-		create := map[string]string{"mysql": "CREATE PROCEDURE %s() %s", "pgx": "CREATE PROCEDURE %s() LANGUAGE sql AS '%s'"}[driver]
-		if create == "" {
-			return // SQLite has no procedures.
-		}
+	forEachDatabaseWithProcedures(t, func(t *testing.T, driver, dsn string) {
 		w := newWorld(t, impatient(driver, dsn))
 		row := w.newRow(t)
-		w.setUp(t, "CREATE TABLE note (n INT)", fmt.Sprintf(create, "bump", "UPDATE account SET n = n + 10"),
-			fmt.Sprintf(create, "jot", "INSERT INTO note SELECT n FROM account"))
+		w.setUp(t, "CREATE TABLE note (n INT)", createProcedure(driver, "bump", "UPDATE account SET n = n + 10"),
+			createProcedure(driver, "jot", "INSERT INTO note SELECT n FROM account"))
 		rollBack := w.hold(t, add(row, 1))
 		for _, call := range []work{statement("CALL bump()"), w.localTx(statement("CALL bump()"))} {
 			assert.ErrorIs(t, w.inStep(t, call), qiao.ErrLockConflict)

@@ -3,6 +3,7 @@ package qiao_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -15,7 +16,31 @@ import (
 	"github.com/qiao-tx/qiao/outbox"
 )
 
-const createRefund = "CREATE PROCEDURE refund() LANGUAGE sql AS 'UPDATE account SET n = n + 1 WHERE id = 0'"
+// forEachDatabaseWithProcedures is like forEachDatabase, but leaves out SQLite.
+func forEachDatabaseWithProcedures(t *testing.T, test func(t *testing.T, driver, dsn string)) {
+	forDatabases(t, map[string]func(testing.TB) string{"mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL}, test)
+}
+
+// createProcedure returns the DDL of a procedure that runs one statement.
+func createProcedure(driver, name, body string) string {
+	if driver == "pgx" {
+		return fmt.Sprintf("CREATE PROCEDURE %s() LANGUAGE sql AS '%s'", name, body)
+	}
+	return fmt.Sprintf("CREATE PROCEDURE %s() %s", name, body)
+}
+
+var createRefund = createProcedure("pgx", "refund", "UPDATE account SET n = n + 1 WHERE id = 0")
+
+// barrier returns work that blocks until n goroutines have started it.
+func barrier(n int) work {
+	var arrived sync.WaitGroup
+	arrived.Add(n)
+	return func(context.Context, outbox.Execer) error {
+		arrived.Done()
+		arrived.Wait()
+		return nil
+	}
+}
 
 // localOn returns work that runs body on db, as a local write.
 func localOn(db *sql.DB, body work) work {
@@ -38,13 +63,8 @@ func TestCancelsWithProceduresInTwoDatabases(t *testing.T) {
 		}
 	}
 
-	var tried, ended sync.WaitGroup
-	tried.Add(2)
-	awaitOther := func(context.Context, outbox.Execer) error {
-		tried.Done()
-		tried.Wait()
-		return nil
-	}
+	var ended sync.WaitGroup
+	awaitOther := barrier(2)
 	for i, db := range databases {
 		hold := func(ctx context.Context, _ outbox.Execer) error { return add(1, 5)(ctx, db) }
 		refund := localOn(databases[1-i], statement("CALL refund()"))

@@ -32,7 +32,12 @@ func connect(t *testing.T, cfg qiao.Config) *qiao.App {
 }
 
 func forEachDatabase(t *testing.T, test func(t *testing.T, driver, dsn string)) {
-	for driver, create := range map[string]func(testing.TB) string{"sqlite": testenv.SQLite, "mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL} {
+	forDatabases(t, map[string]func(testing.TB) string{"sqlite": testenv.SQLite, "mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL}, test)
+}
+
+// forDatabases runs test in parallel for each driver, on a new database.
+func forDatabases(t *testing.T, byDriver map[string]func(testing.TB) string, test func(t *testing.T, driver, dsn string)) {
+	for driver, create := range byDriver {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
 			test(t, driver, create(t))

@@ -18,13 +18,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
+// detachingServers free a branch's connection when they prepare the branch. MariaDB keeps it busy until phase two.
+var detachingServers = []string{"PostgreSQL", "MySQL"}
+
 // Many functions have written and wait in a slow call. They outnumber the connections that the server allows.
 func TestUnderXAWaitingFunctionsDoNotFillTheServer(t *testing.T) {
 	const allowed, functions = 16, 30
 	crowd := func(admin *orderBook, poolLimit int, whileWaiting func(*orderBook)) {
-		if strings.Contains(admin.Name(), "MariaDB") { // Its prepared branches need their connections too.
-			return
-		}
 		b := admin.asUserWith(allowed)
 		b.db.SetMaxOpenConns(poolLimit)
 		reply := make(chan struct{})
@@ -46,7 +46,7 @@ func TestUnderXAWaitingFunctionsDoNotFillTheServer(t *testing.T) {
 		running.Wait()
 		assert.Equal(b, "old"+strings.Repeat(" new", functions), b.states(b.Context()))
 	}
-	onOrderBooks(t, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){
+	onOrderBooksOf(t, detachingServers, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){
 		"no limit on the pool": func(admin *orderBook) { crowd(admin, 0, func(*orderBook) {}) },
 		"a limited pool leaves room for others": func(admin *orderBook) {
 			crowd(admin, 2, func(b *orderBook) {
@@ -59,13 +59,10 @@ func TestUnderXAWaitingFunctionsDoNotFillTheServer(t *testing.T) {
 	})
 }
 
-// Ten functions overlap again and again. The pool keeps more idle connections than that.
+// Ten functions overlap again and again. The pool keeps more idle connections than that. The test needs pg_backend_pid.
 func TestUnderXAFunctionsNeedOneSessionEach(t *testing.T) {
 	const functions = 10
-	onOrderBooks(t, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"idle connections": func(b *orderBook) {
-		if !b.isPostgreSQL() { // The test needs pg_backend_pid, and MariaDB's sessions stay busy until phase two.
-			return
-		}
+	onOrderBooksOf(t, []string{"PostgreSQL"}, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"idle connections": func(b *orderBook) {
 		b.db.SetMaxOpenConns(0)
 		b.db.SetMaxIdleConns(2 * functions)
 		count, err := b.db.PrepareContext(b.Context(), "SELECT COUNT(*) FROM orders") // It must survive the moves of sessions.
@@ -117,10 +114,7 @@ func TestUnderXAFunctionsNeedOneSessionEach(t *testing.T) {
 // The functions have written in one database and fill the server. Each then writes in another database of that server.
 func TestUnderXAOneDataSourceMakesRoomForAnother(t *testing.T) {
 	const allowed, functions = 16, 30
-	onOrderBooks(t, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"two data sources": func(admin *orderBook) {
-		if strings.Contains(admin.Name(), "MariaDB") { // Its prepared branches need their connections too.
-			return
-		}
+	onOrderBooksOf(t, detachingServers, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"two data sources": func(admin *orderBook) {
 		first := admin.asUserWith(allowed)
 		first.db.SetMaxOpenConns(0)
 		second := *first
@@ -147,11 +141,9 @@ func TestUnderXAOneDataSourceMakesRoomForAnother(t *testing.T) {
 	}})
 }
 
+// Only PostgreSQL shows the last statement of an idle session.
 func TestUnderXAPingLeavesTheBranchAlone(t *testing.T) {
-	onOrderBooks(t, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"another session": func(b *orderBook) {
-		if !b.isPostgreSQL() { // Only PostgreSQL shows the last statement of an idle session.
-			return
-		}
+	onOrderBooksOf(t, []string{"PostgreSQL"}, datasource.Config{Mode: datasource.XA}, map[string]func(*orderBook){"another session": func(b *orderBook) {
 		b.commits("old new", func(ctx context.Context) {
 			b.insert(ctx, 7)
 			require.NoError(b, b.db.PingContext(b.Context()))

@@ -162,7 +162,7 @@ func TestAWritingDefaultHidesNoForeignKeyFromTheOnlySession(t *testing.T) {
 	assert.Equal(t, 1, admin.number("SELECT COUNT(*) FROM late"))
 }
 
-func TestAYoungTriggerThatWritesItsOwnTableOnTheOnlySession(t *testing.T) {
+func TestANewTriggerThatWritesItsOwnTableOnTheOnlySession(t *testing.T) {
 	server := testenv.PostgreSQL(t)
 	admin := withStock(t, "pgx", server, "CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)",
 		"CREATE FUNCTION take() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE stock SET n = n - 1 WHERE id = 2; RETURN NULL; END'")

@@ -39,12 +39,18 @@ type orderBook struct {
 // onOrderBooks runs the cases on each kind of database, with a pool of one connection unless a case changes that. Each
 // case starts with order 1 in the state "old".
 func onOrderBooks(t *testing.T, cfg datasource.Config, cases map[string]func(*orderBook)) {
+	onOrderBooksOf(t, []string{"PostgreSQL", "MariaDB", "MySQL"}, cfg, cases)
+}
+
+// onOrderBooksOf is like onOrderBooks, but uses only the named kinds of database.
+func onOrderBooksOf(t *testing.T, kinds []string, cfg datasource.Config, cases map[string]func(*orderBook)) {
+	databases := map[string]func(testing.TB) string{"PostgreSQL": testenv.PostgreSQL, "MariaDB": testenv.MariaDB, "MySQL": testenv.InstrumentedMySQL}
 	parts := map[string]func(*testing.T){}
-	for name, dsn := range map[string]func(testing.TB) string{"PostgreSQL": testenv.PostgreSQL, "MariaDB": testenv.MariaDB, "MySQL": testenv.InstrumentedMySQL} {
+	for _, name := range kinds {
 		parts[name] = func(t *testing.T) {
 			b := &orderBook{T: t, cfg: cfg, addresses: []string{servertest.Start(t)}}
 			b.client = b.connect()
-			b.cfg.Driver, b.cfg.DSN = "mysql", dsn(t)
+			b.cfg.Driver, b.cfg.DSN = "mysql", databases[name](t)
 			if name == "PostgreSQL" {
 				b.cfg.Driver = "pgx"
 			}

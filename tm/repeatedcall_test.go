@@ -76,7 +76,7 @@ func TestTheFirstAttemptSendsOneRequestForEachBegin(t *testing.T) {
 	assert.Equal(t, []string{"call/0", "call/1", ""}, c.keys)
 }
 
-func TestAKeyWhoseBeginWasLostIsNotPassed(t *testing.T) {
+func TestAKeyWhoseBeginWasLostIsUsedAgain(t *testing.T) {
 	c := &keyCoordinator{recorder: newRecorder()}
 	c.rollback = protocol.StatusFinished
 	m, ctx := tm.New(c), attemptOf(t.Context(), false)

@@ -28,7 +28,6 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc"
-	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -74,7 +73,7 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
 	}
 	var err error
-	l.address = servertest.Start(t)
+	l.address = startCoordinator(t)
 	settings.Addresses = []string{l.address}
 	settings.ApplicationID = "ledger"
 	settings.Logger = slog.New(slog.NewTextHandler(l, nil))

@@ -22,17 +22,28 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// usedURLs is the set of the URLs that listen has returned.
-var usedURLs sync.Map
+// usedAddresses is the set of the addresses that listen and startCoordinator have returned.
+var usedAddresses sync.Map
+
+// startCoordinator starts a coordinator at an address that no earlier test has had, because the process remembers which
+// coordinators have Java clients.
+func startCoordinator(t *testing.T) string {
+	address := servertest.Start(t)
+	if _, used := usedAddresses.LoadOrStore(address, nil); used {
+		return startCoordinator(t)
+	}
+	return address
+}
 
 // listen serves h at a URL that no earlier test has had, because the process remembers which routes give receipts.
 func listen(t *testing.T, h nethttp.Handler) string {
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
-	if _, used := usedURLs.LoadOrStore(server.URL, nil); used {
+	if _, used := usedAddresses.LoadOrStore(server.URL, nil); used {
 		return listen(t, h)
 	}
 	return server.URL

@@ -152,9 +152,8 @@ func TestARetryThatGetsAStoredReply(t *testing.T) {
 func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 	l := openLedger(t, "TCC", true)
 	write := put(keyed, listen(t, joined(handle(l.add, "ok"))))
-	nothing := func(context.Context) error { return nil }
-	read := put(ours, listen(t, joined(handle(nothing, "ok"))))
-	cached := get(keyed, listen(t, caching(joined(handle(nothing, "ok")))))
+	read := put(ours, listen(t, joined(handle(doNothing, "ok"))))
+	cached := get(keyed, listen(t, caching(joined(handle(doNothing, "ok")))))
 	java := put(keyed, listen(t, connectJava(t, l.address).writing()))
 	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 1}, conflictingOnce(func(ctx context.Context) error {
 		return errors.Join(read(ctx), cached(ctx), java(ctx), write(ctx))

@@ -65,8 +65,8 @@ func (l *labels) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// comeBack checks that the value and its type are accepted, and returns the decoded value.
-func comeBack[T any](t *testing.T, v T) (back T) {
+// roundTrip checks that the value and its type are accepted, and returns the decoded value.
+func roundTrip[T any](t *testing.T, v T) (back T) {
 	t.Helper()
 	require.NoError(t, exactjson.CheckType(reflect.TypeFor[T]()))
 	_, err := exactjson.Export(v)
@@ -77,34 +77,34 @@ func comeBack[T any](t *testing.T, v T) (back T) {
 	return back
 }
 
-func comesBackEqual[T any](t *testing.T, v T) {
+func assertRoundTrip[T any](t *testing.T, v T) {
 	t.Helper()
-	assert.Equal(t, v, comeBack(t, v))
+	assert.Equal(t, v, roundTrip(t, v))
 }
 
 func TestOrdinaryValuesComeBack(t *testing.T) {
 	huge, _ := new(big.Int).SetString("123456789012345678901234567890", 10)
-	comesBackEqual(t, uint64(math.MaxUint64))
-	comesBackEqual(t, huge)
-	comesBackEqual(t, struct{ N big.Int }{*huge})
-	comesBackEqual(t, big.NewRat(1, 3))
-	comesBackEqual(t, pgtype.Numeric{Int: big.NewInt(1999), Exp: -2, Valid: true})
-	comesBackEqual(t, []byte{0, 0xff})
-	comesBackEqual(t, float32(0.1))
-	comesBackEqual(t, map[sku][]sku{{"a"}: {{"b"}}})
-	comesBackEqual(t, map[int]*cents{1: {2}, 3: nil})
-	comesBackEqual(t, struct{ cents }{cents{5}})
-	comesBackEqual(t, priced{3})
-	comesBackEqual(t, netip.MustParseAddr("127.0.0.1"))
-	comesBackEqual(t, sql.NullString{String: "a", Valid: true})
-	comesBackEqual(t, map[string]any{"id": int64(math.MaxInt64), "price": 5.0, "list": []any{nil, "a", true}})
-	comesBackEqual(t, struct{ Err error }{})
-	comesBackEqual[any](t, nil)
+	assertRoundTrip(t, uint64(math.MaxUint64))
+	assertRoundTrip(t, huge)
+	assertRoundTrip(t, struct{ N big.Int }{*huge})
+	assertRoundTrip(t, big.NewRat(1, 3))
+	assertRoundTrip(t, pgtype.Numeric{Int: big.NewInt(1999), Exp: -2, Valid: true})
+	assertRoundTrip(t, []byte{0, 0xff})
+	assertRoundTrip(t, float32(0.1))
+	assertRoundTrip(t, map[sku][]sku{{"a"}: {{"b"}}})
+	assertRoundTrip(t, map[int]*cents{1: {2}, 3: nil})
+	assertRoundTrip(t, struct{ cents }{cents{5}})
+	assertRoundTrip(t, priced{3})
+	assertRoundTrip(t, netip.MustParseAddr("127.0.0.1"))
+	assertRoundTrip(t, sql.NullString{String: "a", Valid: true})
+	assertRoundTrip(t, map[string]any{"id": int64(math.MaxInt64), "price": 5.0, "list": []any{nil, "a", true}})
+	assertRoundTrip(t, struct{ Err error }{})
+	assertRoundTrip[any](t, nil)
 
 	now := time.Now() // It has a monotonic reading and a zone.
-	assert.True(t, now.Equal(comeBack(t, now)))
-	assert.Len(t, comeBack(t, map[time.Time]int{now: 1}), 1)
-	assert.JSONEq(t, `{"a":"<"}`, string(comeBack(t, json.RawMessage(`{ "a": "<" }`))))
+	assert.True(t, now.Equal(roundTrip(t, now)))
+	assert.Len(t, roundTrip(t, map[time.Time]int{now: 1}), 1)
+	assert.JSONEq(t, `{"a":"<"}`, string(roundTrip(t, json.RawMessage(`{ "a": "<" }`))))
 
 	type sparse struct {
 		sync.Mutex
@@ -116,15 +116,15 @@ func TestOrdinaryValuesComeBack(t *testing.T) {
 		cache  int    `json:"-"`
 		mu     *sync.RWMutex
 	}
-	assert.Empty(t, comeBack(t, &sparse{Empty: []int{}, Done: func() {}, cache: 1, mu: new(sync.RWMutex)}).Empty)
+	assert.Empty(t, roundTrip(t, &sparse{Empty: []int{}, Done: func() {}, cache: 1, mu: new(sync.RWMutex)}).Empty)
 
 	object, err := structpb.NewStruct(map[string]any{"a": 1})
 	require.NoError(t, err)
 	stamp := timestamppb.Now()
 	_, err = proto.Marshal(stamp) // This sets the message's internal fields.
 	require.NoError(t, err)
-	assert.True(t, proto.Equal(stamp, comeBack(t, stamp)))
-	assert.True(t, proto.Equal(object, comeBack(t, object)))
+	assert.True(t, proto.Equal(stamp, roundTrip(t, stamp)))
+	assert.True(t, proto.Equal(object, roundTrip(t, object)))
 }
 
 func TestEqualValuesMayHaveDifferentJSON(t *testing.T) {
@@ -132,22 +132,22 @@ func TestEqualValuesMayHaveDifferentJSON(t *testing.T) {
 	for n := range 100 {
 		set[n] = true
 	}
-	comesBackEqual(t, set)
+	assertRoundTrip(t, set)
 
 	type omitted struct {
 		Raw  json.RawMessage `json:",omitempty"`
 		Paid time.Time       `json:",omitzero"`
 	}
 	// Database drivers return times in the local zone, even the zero time.
-	assert.Zero(t, comeBack(t, omitted{Raw: json.RawMessage{}, Paid: time.Time{}.In(time.FixedZone("east", 3600))}))
+	assert.Zero(t, roundTrip(t, omitted{Raw: json.RawMessage{}, Paid: time.Time{}.In(time.FixedZone("east", 3600))}))
 }
 
 func TestOnlyTheCredentialsOfAURLAreRefused(t *testing.T) {
-	comesBackEqual(t, &url.URL{Scheme: "https", Host: "shop.example", Path: "/receipts/7"})
-	assert.ErrorContains(t, refusal(url.URL{User: url.User("ann")}), "the field User.username")
+	assertRoundTrip(t, &url.URL{Scheme: "https", Host: "shop.example", Path: "/receipts/7"})
+	assert.ErrorContains(t, encodeError(url.URL{User: url.User("ann")}), "the field User.username")
 }
 
-func refusal[T any](v T) error {
+func encodeError[T any](v T) error {
 	_, err := exactjson.Encode(v)
 	return err
 }
@@ -162,17 +162,17 @@ func TestValuesThatWouldChangeAreRefusedByName(t *testing.T) {
 		Total int `json:"Cents"`
 	}
 	for want, err := range map[string]error{
-		"the field Item.n: it is not exported":                            refusal(orderLine{&itemID{7}}),
-		`the field ["a"][1].Item.n:`:                                      refusal(map[string][]orderLine{"a": {{}, {&itemID{7}}}}),
-		`the field ["item"]: the int in an any would come back as int64`:  refusal(map[string]any{"item": 7}),
-		"the time.Time in an any would come back as string":               refusal[any](time.Now()),
-		"the exactjson_test.cents in an any would come back as map[strin": refusal([]any{cents{1}}),
-		"the field Amount: it would come back changed":                    refusal(dated{time.Now(), 5}),
-		"the field cents.Cents: it would come back changed":               refusal(shadowing{cents{1}, 2}),
-		"the field Password: it would come back changed":                  refusal(struct{ Password password }{"secret"}),
-		"the field Text: it is not valid UTF-8":                           refusal(struct{ Text string }{"\xff"}),
-		"Go struct field .Err of type error":                              refusal(struct{ Err error }{errors.New("a")}),
-		"unsupported value: NaN":                                          refusal(math.NaN()),
+		"the field Item.n: it is not exported":                            encodeError(orderLine{&itemID{7}}),
+		`the field ["a"][1].Item.n:`:                                      encodeError(map[string][]orderLine{"a": {{}, {&itemID{7}}}}),
+		`the field ["item"]: the int in an any would come back as int64`:  encodeError(map[string]any{"item": 7}),
+		"the time.Time in an any would come back as string":               encodeError[any](time.Now()),
+		"the exactjson_test.cents in an any would come back as map[strin": encodeError([]any{cents{1}}),
+		"the field Amount: it would come back changed":                    encodeError(dated{time.Now(), 5}),
+		"the field cents.Cents: it would come back changed":               encodeError(shadowing{cents{1}, 2}),
+		"the field Password: it would come back changed":                  encodeError(struct{ Password password }{"secret"}),
+		"the field Text: it is not valid UTF-8":                           encodeError(struct{ Text string }{"\xff"}),
+		"Go struct field .Err of type error":                              encodeError(struct{ Err error }{errors.New("a")}),
+		"unsupported value: NaN":                                          encodeError(math.NaN()),
 		"the field Item.n: it is not exported; export it":                 exactjson.CheckType(reflect.TypeFor[map[int][]orderLine]()),
 		"the field Done: JSON cannot hold a func()":                       exactjson.CheckType(reflect.TypeFor[struct{ Done func() }]()),
 	} {
@@ -280,7 +280,7 @@ type entOrderEdges struct {
 func TestAModelOfEntComesBackWithoutItsInternalState(t *testing.T) {
 	parts := []*entOrder{{ID: 2}}
 	loaded := &entOrder{ID: 1, Edges: entOrderEdges{parts, [1]bool{true}}, userOrders: new(7), selectValues: SelectValues{}}
-	assert.Equal(t, &entOrder{ID: 1, Edges: entOrderEdges{Parts: parts}}, comeBack(t, loaded))
+	assert.Equal(t, &entOrder{ID: 1, Edges: entOrderEdges{Parts: parts}}, roundTrip(t, loaded))
 }
 
 // document has a place for each kind of value that the property test draws.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -178,7 +178,11 @@ func TestARepeatedTryIsNotCancelled(t *testing.T) {
 			assert.Error(s, card(ctx, "payment 2"))
 			return card(ctx, "payment 2")
 		}))
-		assert.Equal(s, []string{"cancel payment 1"}, slices.DeleteFunc(s.events, func(e string) bool { return e == "confirm payment 2" }))
+		if strings.HasSuffix(s.Name(), "/call") { // A compensable call has no confirm.
+			s.expect("cancel payment 1")
+		} else {
+			s.expect("confirm payment 2", "cancel payment 1")
+		}
 	})
 }
 

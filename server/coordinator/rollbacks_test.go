@@ -14,7 +14,7 @@ import (
 )
 
 // The initiator asks only after an operator has rolled back the branches that the backup had.
-func TestTheRollbackOfARestoredTransactionSaysSo(t *testing.T) {
+func TestTheRollbackOfARestoredTransactionIsMarkedAsRestored(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		const x = "10.0.0.1:8091:7"
 		restored := txn.Restored(storage.State{Revision: 1, Global: storage.Global{ID: 7, Status: protocol.StatusBegin, TimeoutMillis: 60_000}}, time.Now())

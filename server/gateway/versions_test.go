@@ -76,8 +76,8 @@ func TestVersion0Client(t *testing.T) {
 	}
 	require.Equal(t, []string{"jdbc:mysql://192.0.2.2:3306/a", "jdbc:mysql://192.0.2.2:3306/b"}, w.coordinator.resourcesUp())
 
-	// A Seata client would delete undo records on UndoLogDelete, so the server must not send it. The next frame must be the phase-two
-	// request.
+	// A Seata client would delete undo records on UndoLogDelete, so the server must not send it. The next frame must
+	// be the phase-two request.
 	w.cfg.Peers.DeleteUndoLogs(7)
 	done := make(chan protocol.Message, 1)
 	w.cfg.Peers.Send("jdbc:mysql://192.0.2.2:3306/a", "app:"+c.LocalAddr().String(), txn.SameApplication, &protocol.BranchCommit{

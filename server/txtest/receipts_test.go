@@ -87,5 +87,7 @@ func TestARequestWithoutTheContextFails(t *testing.T) {
 		}
 		return response.Body.Close()
 	})).failures
-	assert.Contains(t, failures, "context")
+	assert.Contains(t, failures, "the flow failed, but left changes")
+	assert.Contains(t, failures, `shop.stock, row (item="tea"): n is 8, want 10`)
+	assert.Contains(t, failures, "call without the transaction's context")
 }

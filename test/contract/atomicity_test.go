@@ -28,8 +28,8 @@ var atomicity = guarantee{"All or nothing", []scenario{
 	{name: "run-in-saga-step", states: allOrNothing, only: goCaller, run: failedRunInASagaStepKeepsNothing},
 	{name: "write-in-saga-step", states: "guarantees.md#your-part", only: goCaller, run: sagaStepBlocksNoRollback},
 	{name: "procedure-in-saga-step", states: "guarantees.md#your-part", only: goOnPostgreSQL, run: procedureInASagaStepBlocksNoRollback},
-	{name: "procedure-in-run-in-saga-step", states: allOrNothing, only: goOnPostgreSQL, run: failedRunUndoesAProcedure},
-	{name: "saga-in-run", states: allOrNothing, only: goCaller, run: rollbackUndoesASaga},
+	{name: "procedure-in-run-in-saga-step", states: allOrNothing, only: goOnPostgreSQL, run: failedRunKeepsNoWriteOfAProcedure},
+	{name: "saga-in-run", states: allOrNothing, only: goCaller, run: rollbackKeepsNoWriteOfASaga},
 	{name: "suspended-saga", states: allOrNothing, only: goCaller, run: suspendedSagaIsIndependent},
 	{name: "forged-headers", states: allOrNothing, only: goToGo, run: forgedHeadersKeepRunAtomic},
 	{name: "run-in-handler", states: allOrNothing, only: goCallee, run: failedRunInAHandlerKeepsNothing},
@@ -202,14 +202,14 @@ func procedureInASagaStepBlocksNoRollback(r *run) {
 	r.expectStored(r.orderDB, loadPrice, 100-ifCommitted(step(), 30))
 }
 
-func failedRunUndoesAProcedure(r *run) {
+func failedRunKeepsNoWriteOfAProcedure(r *run) {
 	request := r.newRequest()
 	err := request.block(command{Op: opSagaStep}, within(opGlobal, inOrder(r.cuttingInAProcedure(), declining)))
 	r.expect(err != nil, "the saga succeeded although its step failed")
 	r.expectStored(r.orderDB, loadPrice, 100)
 }
 
-func rollbackUndoesASaga(r *run) {
+func rollbackKeepsNoWriteOfASaga(r *run) {
 	tx := r.begin()
 	compensation := r.register(executing("UPDATE product SET price = price + 30 WHERE id = ?", r.id))
 	err := tx.block(command{Op: opSagaStep, ID: compensation}, executing(cutPrice, r.id))

@@ -130,7 +130,7 @@ func (b *forgetfulBank) call(ctx context.Context, path string) {
 	require.NoError(b.t, response.Body.Close())
 }
 
-// balances returns those of Ann, Bob and Cy.
+// balances returns the balances of Ann, Bob and Cy.
 func (b *forgetfulBank) balances() (all [3]int) {
 	for i, name := range []string{"ann", "bob", "cy"} {
 		db := b.own
