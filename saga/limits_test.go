@@ -64,6 +64,8 @@ var answers = []struct {
 	{name: "a long result", result: strings.Repeat("x", 70_000), failure: "*ResultTooLong"},
 	{name: "a result that escapes make long", result: strings.Repeat("\n", 40_000), failure: "*ResultTooLong"},
 	{name: "no number", result: math.NaN(), failure: "java.lang.RuntimeException"},
+	{name: "invalid UTF-8", result: "\xff", failure: "java.lang.RuntimeException"},
+	{name: "an unexported field", result: struct{ id int }{7}, failure: "java.lang.RuntimeException"},
 	{name: "any characters", result: "桥 🙂 é \x00 \\ \""},
 	{name: "a result that just fits", result: strings.Repeat("x", 60_000)},
 }

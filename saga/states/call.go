@@ -9,10 +9,12 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
 // This file makes the calls of a saga's state machine: to a service, a script or a
@@ -73,7 +75,7 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 
 	// Converting the result may run application code, such as a MarshalJSON method.
 	err = t.Protect(t.execution.Instance.ID, codeOf(c.State.Name), func() (err error) {
-		output, err = t.loggable(output)
+		output, err = t.loggable(c.State, output)
 		result.Output = fromtext.Join(output, view)
 		return err
 	})
@@ -84,9 +86,12 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 }
 
 // loggable converts a call's result to the form that it would have after being read back from the log. It returns an
-// error if the result exceeds Config.MaxResult, or if the log cannot store it.
-func (t *runner) loggable(output any) (any, error) {
+// error if the result exceeds Config.MaxResult, if the log cannot store it, or if the state's Output would read it with loss.
+func (t *runner) loggable(s *statelang.State, output any) (any, error) {
 	v, err := plainCopy(output)
+	if err == nil && len(s.Output) > 0 {
+		_, err = exactjson.Export(output)
+	}
 	if err != nil {
 		return nil, err
 	}
