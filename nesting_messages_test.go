@@ -67,6 +67,14 @@ func TestNoMessageIsSentBelowAFencedTry(t *testing.T) {
 			return body(ctx, db)
 		}
 	}
+	resumed := func(body work) work {
+		return func(ctx context.Context, db outbox.Execer) error {
+			outside, s := tm.Suspend(ctx)
+			inside, cancel := s.Resume(outside)
+			defer cancel()
+			return body(inside, db)
+		}
+	}
 	for name, below := range map[string]func(work) work{
 		"Run":                   func(body work) work { return w.run(body) },
 		"service":               w.remote,
@@ -89,6 +97,11 @@ func TestNoMessageIsSentBelowAFencedTry(t *testing.T) {
 			n, err = added(suspended(below(put)), nothing, nothing, decline)
 			assert.ErrorIs(t, err, errDeclined)
 			assert.Equal(t, 1, n, "with tm.Suspend")
+
+			_, err = added(resumed(below(put)), nothing, nothing, decline)
+			assert.ErrorContains(t, err, outbox.ErrInTry.Error(), "resumed in the try")
+			_, err = added(below(resumed(put)), nothing, nothing, decline)
+			assert.ErrorContains(t, err, outbox.ErrInTry.Error(), "resumed below the try")
 
 			n, err = added(nothing, below(put), nothing, nothing)
 			assert.NoError(t, err)

@@ -18,6 +18,7 @@ type Suspended struct {
 	// settlingXID is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
 	// holds the XID of that transaction. See xid.Settling.
 	settlingXID string
+	fencedTry   bool // see xid.InFencedTry
 }
 
 // Suspend returns a context for work outside of the transaction that ctx carries, and a handle with which to resume the
@@ -29,7 +30,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
 		// Mark the context as deliberately outside of a transaction, so that a strict data source accepts its writes.
 		owner := xid.Owner(ctx)
-		return xid.Settling(xid.NewContext(sqlctx.WithoutAction(ctx), ""), owner), Suspended{settlingXID: owner}
+		return xid.Settling(xid.NewContext(sqlctx.WithoutAction(ctx), ""), owner), Suspended{settlingXID: owner, fencedTry: xid.InFencedTry(ctx)}
 	}
 	s = Suspended{
 		xid:        xid.Active(ctx),
@@ -37,6 +38,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 		enclosing:  xid.Enclosing(ctx),
 		tx:         txFromContext(ctx),
 		scope:      inflight.ScopeOf(ctx),
+		fencedTry:  xid.InFencedTry(ctx),
 	}
 	return xid.NewContext(ctx, ""), s
 }
@@ -50,6 +52,15 @@ func (s Suspended) XID() string { return cmp.Or(s.enclosing.XID, s.xid) }
 //
 // If no transaction was suspended, the returned context carries none, even if ctx does.
 func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel context.CancelFunc) {
+	inside, cancel = s.rebind(ctx)
+	if s.fencedTry {
+		inside = xid.WithFencedTry(inside)
+	}
+	return inside, cancel
+}
+
+// rebind gives ctx the suspended transaction and its scope.
+func (s Suspended) rebind(ctx context.Context) (inside context.Context, cancel context.CancelFunc) {
 	switch {
 	case s.xid == "":
 		return xid.Settling(ctx, s.settlingXID), func() {}
