@@ -39,8 +39,7 @@ func TestAServerIsRestored(t *testing.T) {
 	out, err := storeCommand(t, "backup", "--server", server.address, file)
 	require.NoError(t, err)
 	require.Contains(t, out, "has the transactions of "+old)
-	later := c.begin(longTimeout)
-	c.register(later, protocol.TypeAT, resource, "stock:2") // without a branch, the begin might not be durable yet
+	lost := c.register(c.begin(longTimeout), protocol.TypeAT, resource, "stock:2").BranchID
 
 	_, err = storeCommand(t, "backup", "--server", server.address, file)
 	require.ErrorContains(t, err, "exists already")
@@ -58,12 +57,9 @@ func TestAServerIsRestored(t *testing.T) {
 	require.Contains(t, out, "1 transactions were not finished then, and wait for you, with 1 locked rows")
 	server = startServerProcess(t, restored)
 	c = server.client(resource)
-	_, lost, err := xid.Parse(later)
-	require.NoError(t, err)
-	_, next, err := xid.Parse(c.begin(longTimeout))
-	require.NoError(t, err)
+	next := c.register(c.begin(longTimeout), protocol.TypeAT, resource, "stock:2").BranchID
 	const sequence = 1<<53 - 1
-	require.Greater(t, next&sequence, lost&sequence)
+	require.Greater(t, next&sequence, lost&sequence, "an id is used again")
 
 	asks := &operator.Client{Server: server.address}
 	page, err := asks.Transactions(t.Context(), operator.Filter{Stuck: true})
