@@ -4,7 +4,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 )
 
 // A field is optional if its tag has omitempty or omitzero. Suppose that a build stores {"gift":true}, and the next build's
@@ -17,21 +16,6 @@ func OptionalFields(t reflect.Type, maxBytes int) string {
 	if t == nil {
 		return ""
 	}
-	list := allOptionalFields(t)
-	if len(list) <= maxBytes {
-		return list
-	}
-	end := strings.LastIndexByte(list[:max(0, maxBytes+1)], ',')
-	return list[:max(0, end)]
-}
-
-// optionalLists caches allOptionalFields by reflect.Type, because each try and each saga step needs its result.
-var optionalLists sync.Map
-
-func allOptionalFields(t reflect.Type) string {
-	if list, ok := optionalLists.Load(t); ok {
-		return list.(string)
-	}
 	var names []string
 	visitStructs(t, func(t reflect.Type, parent string) {
 		first := len(names)
@@ -43,8 +27,11 @@ func allOptionalFields(t reflect.Type) string {
 		slices.Sort(names[first:]) // The fields of outer structs stay in front, where they are the last to be cut.
 	})
 	list := strings.Join(names, ",")
-	optionalLists.Store(t, list)
-	return list
+	if len(list) <= maxBytes {
+		return list
+	}
+	end := strings.LastIndexByte(list[:max(0, maxBytes+1)], ',')
+	return list[:max(0, end)]
 }
 
 func isOptional(f reflect.StructField) bool {

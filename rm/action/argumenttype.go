@@ -10,8 +10,8 @@ import (
 // argumentType holds the facts about an argument's type that are too slow to derive for each try.
 type argumentType struct {
 	encode func(any) ([]byte, error)
-	// hasOptional is true if the type has a field that JSON omits when it is empty.
-	hasOptional bool
+	// optional lists the fields that JSON omits when they are empty.
+	optional string
 }
 
 // argumentTypes maps a reflect.Type to its argumentType.
@@ -22,7 +22,7 @@ func argumentTypeOf(arg any) argumentType {
 	if known, ok := argumentTypes.Load(t); ok {
 		return known.(argumentType)
 	}
-	found := argumentType{encode: exactjson.EncodeDynamic, hasOptional: exactjson.OptionalFields(t, optionalRoom) != ""}
+	found := argumentType{encode: exactjson.EncodeDynamic, optional: exactjson.OptionalFields(t, optionalRoom)}
 	if exactjson.IsPlain(t) {
 		found.encode = exactjson.EncodePlain
 	}

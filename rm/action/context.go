@@ -101,8 +101,12 @@ func Encode(env Environment, arg any) (string, error) {
 		data = append(data, ',')
 	}
 	data = append(data, argJSON[1:]...) // without its opening brace
-	if room := optionalRoom - len(data); argType.hasOptional && room > 0 {
-		quoted, _ := json.Marshal(exactjson.OptionalFields(reflect.TypeOf(arg), room)) // A string always encodes.
+	if room := optionalRoom - len(data); argType.optional != "" && room > 0 {
+		optional := argType.optional
+		if len(optional) > room {
+			optional = exactjson.OptionalFields(reflect.TypeOf(arg), room)
+		}
+		quoted, _ := json.Marshal(optional) // A string always encodes.
 		data = slices.Concat(data, []byte(`,"`+keyOptional+`":`), quoted)
 	}
 	return string(append(data, '}')), nil
