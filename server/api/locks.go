@@ -1,10 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"strconv"
-	"strings"
+	"fmt"
+	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -19,12 +20,21 @@ func (f *lockFilter) selects(table, key string) bool {
 	return (f.table == "" || f.table == table) && (f.key == "" || f.key == key)
 }
 
-// lockCursor is a position in the list of locks. The list continues at the transaction with the id transactionID, after
-// skipping the first skipRows of its rows. If that transaction has ended, the list continues at the next transaction.
-type lockCursor struct {
-	transactionID int64
-	skipRows      int
+// selectsRowOf reports whether f selects a row that the transaction has locked.
+func (f *lockFilter) selectsRowOf(state *storage.State) bool {
+	probe := lockPageBuilder{filter: *f, limit: 0}
+	return !probe.add(state)
 }
+
+// lockCursor is a position in the list of locks, which has the windows of the list of transactions. The list continues at
+// the transaction that listCursor names, after the first skipRows of its rows. If that transaction has ended, the list
+// continues at the next transaction.
+type lockCursor struct {
+	listCursor
+	skipRows int
+}
+
+const lockCursorFormat = "%d_%d_%d_%d_%d"
 
 // lockCursor parses the request's cursor parameter as a lockCursor.
 func (q *request) lockCursor() (cursor lockCursor, err error) {
@@ -32,18 +42,15 @@ func (q *request) lockCursor() (cursor lockCursor, err error) {
 	if text == "" {
 		return cursor, nil
 	}
-	id, rows, _ := strings.Cut(text, "-")
-	var idErr, rowsErr error
-	cursor.transactionID, idErr = strconv.ParseInt(id, 10, 64)
-	cursor.skipRows, rowsErr = strconv.Atoi(rows)
-	if idErr != nil || rowsErr != nil || cursor.transactionID <= 0 || cursor.skipRows < 0 {
+	_, err = fmt.Sscanf(text, lockCursorFormat, &cursor.after, &cursor.end, &cursor.began, &cursor.id, &cursor.skipRows)
+	if err != nil || cursor.after < 0 || cursor.skipRows < 0 {
 		return cursor, errCursor
 	}
 	return cursor, nil
 }
 
 func (c lockCursor) String() string {
-	return strconv.FormatInt(c.transactionID, 10) + "-" + strconv.Itoa(c.skipRows)
+	return fmt.Sprintf(lockCursorFormat, c.after, c.end, c.began, c.id, c.skipRows)
 }
 
 // locks returns a page of the locked rows.
@@ -79,11 +86,14 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 		}
 	}
 
-	next, err := s.scan(ctx, max(0, cursor.transactionID-1), builder.add)
-	if builder.page.Next == "" && next != "" { // the scan reached its limit before the page was full
-		id, _ := strconv.ParseInt(next, 10, 64)
-		builder.page.Next = lockCursor{transactionID: id + 1}.String()
-	}
+	var holders []*storage.State
+	next, err := s.scan(ctx, cursor.after, func(state *storage.State) bool {
+		if f.selectsRowOf(state) {
+			holders = append(holders, state)
+		}
+		return len(holders) < operator.MaxPage
+	})
+	builder.addWindow(holders, next)
 	return s.withWaiters(ctx, q, builder.page), err
 }
 
@@ -144,11 +154,31 @@ type lockPageBuilder struct {
 
 var errPageFull = errors.New("the page is full")
 
+// addWindow adds the rows of a window of transactions, oldest first. next is the cursor that their scan has returned.
+func (l *lockPageBuilder) addWindow(holders []*storage.State, next string) {
+	end := l.cursor.windowEnd(next)
+	l.cursor.end = end
+	compare := func(s *storage.State, began, id int64) int {
+		return cmp.Or(cmp.Compare(s.Global.BeganAt, began), cmp.Compare(s.Global.ID, id))
+	}
+	slices.SortFunc(holders, func(a, b *storage.State) int { return compare(a, b.Global.BeganAt, b.Global.ID) })
+	for _, state := range holders {
+		inWindow := end == 0 || state.Global.ID <= end
+		shown := l.cursor.id != 0 && compare(state, l.cursor.began, l.cursor.id) < 0
+		if inWindow && !shown && !l.add(state) {
+			return
+		}
+	}
+	if end != 0 {
+		l.page.Next = lockCursor{listCursor: listCursor{after: end}}.String()
+	}
+}
+
 // add adds the rows that a transaction has locked. It returns false when the page is full.
 func (l *lockPageBuilder) add(state *storage.State) bool {
 	skip := 0 // rows that earlier pages have covered
 	seen := 0
-	if state.Global.ID == l.cursor.transactionID {
+	if state.Global.ID == l.cursor.id {
 		skip = l.cursor.skipRows
 	}
 	for i := range state.Branches {
@@ -165,7 +195,8 @@ func (l *lockPageBuilder) add(state *storage.State) bool {
 				return nil
 			}
 			if len(l.page.Items) == l.limit {
-				l.page.Next = lockCursor{state.Global.ID, seen - 1}.String()
+				position := listCursor{after: l.cursor.after, end: l.cursor.end, began: state.Global.BeganAt, id: state.Global.ID}
+				l.page.Next = lockCursor{position, seen - 1}.String()
 				return errPageFull
 			}
 			l.page.Items = append(l.page.Items, operator.Lock{

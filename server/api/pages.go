@@ -33,12 +33,18 @@ func (q *request) listCursor() (c listCursor, err error) {
 	return c, nil
 }
 
+// windowEnd returns the last id of c's window, or 0 if it has no limit. next is the cursor that the window's scan has returned.
+func (c listCursor) windowEnd(next string) int64 {
+	end, _ := strconv.ParseInt(next, 10, 64)
+	if c.end != 0 && (end == 0 || c.end < end) { // The window must not grow when transactions end, or it would skip some.
+		return c.end
+	}
+	return end
+}
+
 // pageOf returns up to limit transactions that follow c. window holds the transactions after c.after.
 func (c listCursor) pageOf(window operator.Page[operator.Transaction], limit int) operator.Page[operator.Transaction] {
-	end, _ := strconv.ParseInt(window.Next, 10, 64)
-	if c.end != 0 && (end == 0 || c.end < end) { // The window must not grow when transactions end, or it would skip some.
-		end = c.end
-	}
+	end := c.windowEnd(window.Next)
 	compare := func(t operator.Transaction, began, id int64) int {
 		return cmp.Or(cmp.Compare(t.Began.UnixMilli(), began), cmp.Compare(idOf(t.XID), id))
 	}

@@ -208,3 +208,26 @@ func TestPagesBeginWithTheOldest(t *testing.T) {
 	slices.Reverse(all[operator.MaxPage:])
 	require.Equal(t, all, have)
 }
+
+func TestLocksBeginWithTheOldestHolder(t *testing.T) {
+	w := newWorld(t)
+	var all, have []string
+	for i := range operator.MaxPage + 20 {
+		x := w.begin(func(g *storage.Global) { g.BeganAt -= 1000 * int64(i) }, fmt.Sprintf("stock:%da,%[1]db", i))
+		all = append(all, x, x)
+	}
+	for f := (operator.LockFilter{Limit: 151}); ; {
+		page, err := w.Locks(t.Context(), f)
+		require.NoError(t, err)
+		for _, l := range page.Items {
+			have = append(have, l.XID)
+		}
+		if page.Next == "" {
+			break
+		}
+		f.Cursor = page.Next
+	}
+	slices.Reverse(all[:2*operator.MaxPage])
+	slices.Reverse(all[2*operator.MaxPage:])
+	require.Equal(t, all, have)
+}
