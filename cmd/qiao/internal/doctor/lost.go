@@ -38,44 +38,36 @@ func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string,
 // note, because such records can be harmless: Java services leave undo records of committed transactions behind, and
 // the coordinator eventually forgets those transactions.
 func (d *doctor) checkLost(ctx context.Context, db *sql.DB, dialect schema.Dialect) {
-	const check = "undo records"
 	lost, err := dbcheck.LostRecords(ctx, db, dialect, dbcheck.Search{Status: StatusAt(d.Client), Progress: d.RecordProgress})
-	if err != nil {
-		d.addNotes(check, nil, err, "")
-		return
-	}
-	if len(lost) == 0 {
-		return
-	}
-	d.findings = append(d.findings, Finding{
-		Check: check, OK: true, Records: slices.Concat(lost...),
-		Found: fmt.Sprintf("transactions that have changed this database, but are neither open nor known to have committed: %d. "+
-			"If the coordinator's store has lost writes or was restored, they may be half applied", len(lost)),
-		Remedy: "`qiao tx sql --dsn '…'` shows their changes as the SQL that undoes them. Check first that they have not committed, " +
-			"as \"Lost transactions\" in docs/operating.md describes",
-	})
+	d.noteLost("undo records", lost, err,
+		"transactions that have changed this database, but are neither open nor known to have committed: %d. "+
+			"If the coordinator's store has lost writes or was restored, they may be half applied",
+		"`qiao tx sql --dsn '…'` shows their changes as the SQL that undoes them. Check first that they have not committed, "+
+			"as \"Lost transactions\" in docs/operating.md describes")
 }
 
 // checkLostTries reports the fenced TCC tries whose transactions are not open. The finding is only a note, because they
 // may belong to another cluster of coordinators.
 func (d *doctor) checkLostTries(ctx context.Context, db *sql.DB) {
-	const check = "tries"
 	dialect, err := datasource.DialectOf(d.Driver)
 	if err != nil || d.nodes == nil { // checkAT reports an unknown driver, and the search needs a server.
 		return
 	}
 	lost, err := dbcheck.LostTries(ctx, db, dialect, dbcheck.Search{Status: StatusAt(d.Client)})
+	d.noteLost("tries", lost, err,
+		"transactions that are not open, but have a TCC try that is neither confirmed nor cancelled: %d. Their reservations stay held",
+		"do the work of the confirm or the cancel by hand, as \"Lost transactions\" in docs/operating.md describes")
+}
+
+// noteLost reports the result of a search for lost transactions. found is a format for their number.
+func (d *doctor) noteLost(check string, lost [][]dbcheck.Record, err error, found, remedy string) {
 	if err != nil {
 		d.addNotes(check, nil, err, "")
 		return
 	}
-	if len(lost) == 0 {
-		return
+	if len(lost) > 0 {
+		d.findings = append(d.findings, Finding{
+			Check: check, OK: true, Records: slices.Concat(lost...), Found: fmt.Sprintf(found, len(lost)), Remedy: remedy,
+		})
 	}
-	d.findings = append(d.findings, Finding{
-		Check: check, OK: true, Records: slices.Concat(lost...),
-		Found: fmt.Sprintf("transactions that are not open, but have a TCC try that is neither confirmed nor cancelled: %d. "+
-			"Their reservations stay held", len(lost)),
-		Remedy: "do the work of the confirm or the cancel by hand, as \"Lost transactions\" in docs/operating.md describes",
-	})
 }
