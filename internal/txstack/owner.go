@@ -7,8 +7,8 @@ import (
 
 // Owner remembers the goroutine that began some work, such as a local transaction.
 //
-// A goroutine's id appears only in a stack trace, and formatting a deep stack is too slow for every transaction. So the
-// owner starts a sleeping goroutine, whose own trace names its creator. That trace is read only if somebody asks.
+// A goroutine's id appears only in a stack trace, and formatting a deep stack is too slow for every transaction. So
+// NewOwner starts an idle goroutine, whose stack trace has the id of its creator. Only IsCaller reads that trace.
 type Owner struct {
 	asked chan struct{}
 	id    chan string
