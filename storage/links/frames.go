@@ -29,13 +29,18 @@ const (
 
 // appendFrame appends the frame for m to dst. log is the name of the sender's log.
 func appendFrame(dst []byte, log string, m *quorum.Message) ([]byte, error) {
-	size := proto.Size(m.Message)
-	dst = binary.LittleEndian.AppendUint32(dst, uint32(frameHead-4+len(log)+size))
+	start := len(dst)
+	dst = binary.LittleEndian.AppendUint32(dst, 0) // the length, which is set below
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(m.Asked))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(m.Echo))
 	dst = append(dst, byte(len(log)))
 	dst = append(dst, log...)
-	return proto.MarshalOptions{}.MarshalAppend(dst, m.Message)
+	dst, err := proto.MarshalOptions{}.MarshalAppend(dst, m.Message)
+	if err != nil {
+		return nil, err
+	}
+	binary.LittleEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
+	return dst, nil
 }
 
 // readFrame reads one frame, and returns the name of the sender's log and the message.

@@ -72,12 +72,11 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 		markRunning(ctx, name)
 		var header map[string][]string
 		invoke := func(ctx context.Context) error { return next(ctx, args, result) }
-		err := call.Transmit(func(discard bool) (err error) {
-			if discard {
-				_, err = send(ctx, call, invoke)
-				return err
+		err := call.Transmit(func(discard bool) error {
+			received, err := send(ctx, call, invoke)
+			if !discard {
+				header = received
 			}
-			header, err = send(ctx, call, invoke)
 			return err
 		})
 
