@@ -2,6 +2,7 @@ package xa
 
 import (
 	"encoding/base64"
+	"encoding/hex"
 	"fmt"
 	"strconv"
 	"strings"
@@ -38,7 +39,9 @@ func (n branchName) text(d schema.Dialect) string {
 	if d == schema.PostgreSQL {
 		return "'" + n.gid() + "'"
 	}
-	return fmt.Sprintf("X'%x',X'%x',%d", n.xid, n.qualifier(), formatID)
+	text := hex.AppendEncode(append(make([]byte, 0, 256), "X'"...), []byte(n.xid))
+	text = hex.AppendEncode(append(text, "',X'"...), []byte(n.qualifier()))
+	return string(strconv.AppendInt(append(text, "',"...), formatID, 10))
 }
 
 // gid returns the PostgreSQL transaction identifier of the branch, in the format of pgjdbc

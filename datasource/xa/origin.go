@@ -36,19 +36,29 @@ type sessionID struct {
 	ReadOnly bool `json:"readOnly,omitempty"`
 }
 
+// originEnvelope is the JSON form of a branch's application data.
+type originEnvelope struct {
+	Origin origin `json:"qiao-xa"`
+}
+
 // String encodes the origin as application data.
 func (o origin) String() string {
-	text, _ := json.Marshal(map[string]origin{"qiao-xa": o}) // numbers and strings always encode
+	text, _ := json.Marshal(originEnvelope{o}) // numbers and strings always encode
 	return string(text)
 }
 
 // branchNumberIn returns the origin's Branch from application data that the given process has written. It is much faster
 // than originOf.
 func branchNumberIn(data, process string) (number uint64, ok bool) {
-	rest, ok := strings.CutPrefix(data, `{"qiao-xa":{"process":"`+process+`","branch":`)
-	digits, _, _ := strings.Cut(rest, ",")
+	for _, prefix := range []string{`{"qiao-xa":{"process":"`, process, `","branch":`} {
+		data, ok = strings.CutPrefix(data, prefix)
+		if !ok {
+			return 0, false
+		}
+	}
+	digits, _, _ := strings.Cut(data, ",")
 	number, err := strconv.ParseUint(digits, 10, 64)
-	return number, ok && err == nil
+	return number, err == nil
 }
 
 // originOf parses a branch's application data. ok is false if the data was not written by this package, as for a Java
@@ -57,9 +67,7 @@ func originOf(data string) (o origin, ok bool) {
 	if !strings.HasPrefix(data, `{"qiao-xa":`) {
 		return origin{}, false
 	}
-	var envelope struct {
-		Origin origin `json:"qiao-xa"`
-	}
+	var envelope originEnvelope
 	if err := json.Unmarshal([]byte(data), &envelope); err != nil || envelope.Origin.Process == "" {
 		return origin{}, false
 	}

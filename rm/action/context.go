@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
@@ -65,13 +66,13 @@ type environmentJSON struct {
 }
 
 // hostName returns this host's name for the action context. The name is only informational, so an error is ignored.
-func hostName() string {
+var hostName = sync.OnceValue(func() string {
 	host, err := os.Hostname()
 	if err != nil {
 		return "unknown"
 	}
 	return host
-}
+})
 
 // Encode builds a branch's application data: {"actionContext":{...}}. It refuses an argument that would not reach phase two
 // unchanged, such as a struct with data in an unexported field.
