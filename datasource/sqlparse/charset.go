@@ -61,21 +61,9 @@ func dependsOnCharset(sql string) bool {
 	return false
 }
 
-// Bytewise rewrites MySQL text for a parser that does not know double-byte character sets, so that the parser finds the
-// same names and values as the server. For example, if the second byte of a character in a string is a backslash, that
-// byte is doubled.
-func Bytewise(mode Mode, sql string) (string, error) {
-	if mode&charsetBits == 0 || !dependsOnCharset(sql) {
-		return sql, nil
-	}
-	src, err := scan(mysql[mode], sql)
-	if err != nil {
-		return "", err
-	}
-	return newSource(src).Text(), nil
-}
-
-// bytewise returns the text of token i, rewritten as described for Bytewise.
+// bytewise rewrites the text of token i for a parser that does not know double-byte character sets, so that the parser
+// finds the same names and values as the server. For example, if the second byte of a character in a string is a
+// backslash, that byte is doubled.
 func (s *source) bytewise(i int) string {
 	text := s.text(i)
 	if s.mode&charsetBits == 0 || !dependsOnCharset(text) {

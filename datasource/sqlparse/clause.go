@@ -65,7 +65,7 @@ func (s *source) sectionAt(i int) (section, int) {
 	if i >= len(s.tokens) || s.tokens[i].kind != tokenWord || s.tokens[i].depth != 0 {
 		return 0, 0
 	}
-	if s.punct(i-1, '.') || s.word(i-1, "AS") || s.word(i-1, "FOR") {
+	if s.isQualifiedOrVariable(i) || s.word(i-1, "AS") || s.word(i-1, "FOR") {
 		return 0, 0 // A column may be named like a keyword, and USE INDEX FOR ORDER BY does not begin a clause.
 	}
 	for _, o := range s.clauseStarts[strings.ToUpper(s.text(i))] {
@@ -199,7 +199,7 @@ type nestingLevel struct {
 	needsLock bool
 	// afterSetOperator is set after UNION, EXCEPT or INTERSECT. The current query is then the last operand so far.
 	afterSetOperator bool
-	// first is the index of the first token inside the parenthesis.
+	// first is the index of the first token of the first query.
 	first int
 }
 
@@ -231,11 +231,14 @@ func (s *source) withLockingSubqueries(p span) Expr {
 		current := &levels[len(levels)-1]
 		switch {
 		case s.punct(i, '('):
-			levels = append(levels, nestingLevel{needsLock: s.word(i+1, "SELECT"), first: i + 1})
+			levels = append(levels, nestingLevel{})
 		case s.punct(i, ')') && len(levels) > 1:
 			added[i] = current.suffix()
 			levels = levels[:len(levels)-1]
 		case len(levels) == 1: // The token is not inside a subquery.
+		case s.beginsTableQuery(i) && !current.afterSetOperator: // It may follow a WITH clause.
+			current.needsLock = true
+			current.first = i
 		case s.word(i, "LOCK", "IN"), s.word(i, "FOR", "UPDATE"), s.word(i, "FOR", "SHARE"):
 			current.needsLock = false
 		case s.word(i, "UNION"), s.word(i, "EXCEPT"), s.word(i, "INTERSECT"):
@@ -249,7 +252,7 @@ func (s *source) withLockingSubqueries(p span) Expr {
 				next++
 			}
 			current.afterSetOperator = true
-			current.needsLock = s.word(next, "SELECT")
+			current.needsLock = s.beginsTableQuery(next)
 			if current.needsLock {
 				added[next] = "("
 			}
@@ -259,6 +262,11 @@ func (s *source) withLockingSubqueries(p span) Expr {
 		}
 	}
 	return s.exprWith(p, added)
+}
+
+// beginsTableQuery reports whether a query that may read tables begins at token i.
+func (s *source) beginsTableQuery(i int) bool {
+	return (s.word(i, "SELECT") || s.word(i, "TABLE")) && !s.isQualifiedOrVariable(i)
 }
 
 // fillRowClauses fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter

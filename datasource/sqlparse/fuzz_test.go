@@ -36,10 +36,13 @@ func FuzzParse(f *testing.F) {
 		"WITH c AS (SELECT 1) INSERT INTO t SELECT * FROM c ON CONFLICT DO NOTHING",
 		"INSERT INTO groups (rank, system) SELECT 'C:\\' FROM \"orders\" WHERE rank = ?",
 		"SELECT ';' /* ; */; -- ;\n;UPDATE t SET a = 1; ",
+		"UPDATE t s JOIN JSON_TABLE(?, '$' COLUMNS (id INT PATH '$')) j USING (id), LATERAL (VALUES ROW(1)) v (a) SET n = CAST(? AS INT)",
+		"INSERT INTO t SET a = NEXT VALUE FOR s, b = (SELECT 1 FROM u FOR SYSTEM_TIME ALL LIMIT 1) AS new (a, b) RETURNING f(a)",
 	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
+		sqlparse.WithLockedTablesNamed(0, sql+" FOR UPDATE")
 		for _, d := range []schema.Dialect{schema.MySQL, schema.SQLite, schema.PostgreSQL} {
 			st, err := parse(d, sql)
 			if err != nil {

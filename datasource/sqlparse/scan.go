@@ -283,6 +283,12 @@ func (s *source) syntaxAt(offset int, problem string) error {
 	return fmt.Errorf("%w: %s, line %d column %d", ErrSyntax, problem, line, column)
 }
 
+// hasOpenParenthesis reports whether a parenthesis or a bracket does not close.
+func (s *source) hasOpenParenthesis() bool {
+	last := len(s.tokens) - 1
+	return s.tokens[last].depth != 0 || s.punct(last, '(') || s.punct(last, '[')
+}
+
 // text returns the text of token i.
 func (s *source) text(i int) string { return s.sql[s.tokens[i].start:s.tokens[i].end] }
 
@@ -318,6 +324,12 @@ func (s *source) isTopLevelWord(i int, keywords ...string) bool {
 // isTopLevelPunct is like punct, but also requires that token i is outside of all parentheses.
 func (s *source) isTopLevelPunct(i int, c byte) bool {
 	return s.punct(i, c) && s.tokens[i].depth == 0
+}
+
+// isQualifiedOrVariable reports whether token i follows a dot or MySQL's @, so that it is a name even if it is spelled like
+// a keyword.
+func (s *source) isQualifiedOrVariable(i int) bool {
+	return s.punct(i-1, '.') || s.userVariables && s.punct(i-1, '@')
 }
 
 // isOneOf reports whether token i is any of these keywords.

@@ -1,10 +1,5 @@
 package sqlparse
 
-import (
-	"slices"
-	"strings"
-)
-
 // Grammar fills in a Statement from a Source. It lets the parser of a dialect live in a separate package, which only
 // the programs that need it link. Package tidb provides the Grammar for MySQL.
 type Grammar func(*Source, *Statement) error
@@ -18,10 +13,19 @@ type Source struct {
 	clauses [sectionCount]span
 	// quotedWords holds the words that Text puts in quotes. See Quote.
 	quotedWords string
-	// tokenOffsets holds the byte offset of each token in the text that was last built for the parser.
-	tokenOffsets []int
+	// paramAt maps the byte offsets of placeholders in the latest result of Text or Outline to their arguments' positions.
+	paramAt map[int]int
 	// alias covers "AS new" in INSERT … VALUES (…) AS new ON DUPLICATE KEY UPDATE.
 	alias span
+}
+
+// NewSource tokenizes one MySQL statement.
+func NewSource(mode Mode, sql string) (*Source, error) {
+	src, err := scan(mysql[mode], sql)
+	if err != nil {
+		return nil, err
+	}
+	return newSource(src), nil
 }
 
 func newSource(src *source) *Source {
@@ -34,16 +38,17 @@ func (s *source) rowAlias() span {
 	if !s.word(0, "INSERT") {
 		return span{}
 	}
-	afterValues := false
+	afterValues, afterSet := false, false
 	for i, t := range s.tokens {
 		if t.depth > 0 {
 			continue
 		}
 		afterValues = afterValues || s.word(i, "VALUES") || s.word(i, "VALUE")
-		if s.word(i, "SELECT") {
+		afterSet = afterSet || s.word(i, "SET")
+		if s.word(i, "SELECT") || s.word(i, "RETURNING") || s.word(i, "ON", "DUPLICATE") {
 			return span{}
 		}
-		if afterValues && s.punct(i-1, ')') && s.word(i, "AS") {
+		if (afterSet || afterValues && s.punct(i-1, ')')) && s.word(i, "AS") && !s.isQualifiedOrVariable(i) {
 			end := i + 2           // after AS and the alias
 			if s.punct(end, '(') { // the list of column aliases
 				end++
@@ -71,47 +76,17 @@ func (s *Source) RowAlias() string {
 // Mode returns the session's Mode, in which the statement was scanned.
 func (s *Source) Mode() Mode { return s.src.mode }
 
-// Quote makes Text put the given words in backquotes. It is for words that the parser treats as keywords, but the
+// Quote makes Text and Outline put the given words in backquotes. It is for words that the parser treats as keywords, but the
 // server accepts as names. words must be in upper case, with a space before and after each word.
 func (s *Source) Quote(words string) { s.quotedWords = words }
 
-// text returns the statement up to token end, rewritten so that the parser can read it.
-func (s *Source) text(end int) string {
-	src := s.src
-	copiedTo := 0
-	var b strings.Builder
-	s.tokenOffsets = s.tokenOffsets[:0]
-	for i, t := range src.tokens[:end] {
-		b.WriteString(src.sql[copiedTo:t.start])
-		copiedTo = t.end
-		s.tokenOffsets = append(s.tokenOffsets, b.Len())
-		if i >= s.alias.from && i < s.alias.to {
-			continue // the parser does not support row aliases
-		}
-		word := src.bytewise(i) // the token's text, escaped for a parser that does not know double-byte character sets
-		if strings.EqualFold(word, "VALUE") && s.isCallAt(i) {
-			word = "VALUES" // the parser does not know MariaDB's function VALUE
-		}
-		mayNeedQuotes := s.quotedWords != "" && t.kind == tokenWord && !s.isCallAt(i)
-		if mayNeedQuotes && strings.Contains(s.quotedWords, " "+strings.ToUpper(word)+" ") {
-			word = "`" + word + "`"
-		}
-		b.WriteString(word)
-	}
-	return b.String()
-}
-
-// isCallAt reports whether token i is the name of a called function, and not the table of an INSERT with a column list.
-func (s *Source) isCallAt(i int) bool {
-	isTable := s.src.punct(i-1, '.')
-	for _, word := range []string{"INTO", "INSERT", "REPLACE", "IGNORE"} {
-		isTable = isTable || s.src.word(i-1, word)
-	}
-	return s.src.punct(i+1, '(') && !isTable
-}
-
 // Text returns the statement, rewritten so that the parser can read it.
-func (s *Source) Text() string { return s.text(len(s.src.tokens)) }
+func (s *Source) Text() string {
+	t := s.newText()
+	t.copy(span{0, len(s.src.tokens)})
+	s.paramAt = t.paramAt
+	return t.b.String()
+}
 
 // Expressions fills in the SQL and the position of each value in st.Rows that is a
 // ValueExpr, that is, neither a placeholder nor a constant.
@@ -119,6 +94,9 @@ func (s *Source) Expressions(st *Statement) { s.src.fillValueExprs(st) }
 
 // IsSelect reports whether the statement begins with SELECT.
 func (s *Source) IsSelect() bool { return s.src.word(0, "SELECT") }
+
+// IsShow reports whether the statement begins with SHOW.
+func (s *Source) IsShow() bool { return s.src.word(0, "SHOW") }
 
 // Clause identifies a kind of clause, for Source.Has.
 type Clause = section
@@ -143,9 +121,6 @@ func (s *Source) Rows(st *Statement, repeatable bool) {
 
 // Returning records in st whether the statement has a RETURNING clause.
 func (s *Source) Returning(st *Statement) { s.src.recordReturning(st, s.clauses) }
-
-// BeforeReturning is like Text, but stops before the RETURNING clause, which the statement must have.
-func (s *Source) BeforeReturning() string { return s.text(s.clauses[sectionReturning].from - 1) }
 
 // OnlyReads reports whether the keywords alone show that the statement is a query which neither writes nor locks rows
 // for update. It looks only for reserved words, which can be column names only after a dot.
@@ -174,12 +149,9 @@ func (s *Source) OnlyReads() bool {
 // Lock returns the locking clause as written.
 func (s *Source) Lock() string { return s.src.expr(s.clauses[sectionLock]).SQL }
 
-// Param returns the argument position of the placeholder at a byte offset in the latest result of Text. It returns
-// false if no placeholder begins there.
+// Param returns the argument position of the placeholder at a byte offset in the latest result of Text or Outline. It
+// returns false if no placeholder begins there.
 func (s *Source) Param(offset int) (int, bool) {
-	i, found := slices.BinarySearch(s.tokenOffsets, offset)
-	if !found || s.src.tokens[i].kind != tokenParam {
-		return 0, false
-	}
-	return s.src.tokens[i].param, true
+	param, found := s.paramAt[offset]
+	return param, found
 }

@@ -8,8 +8,7 @@ import (
 // walk parses a statement of PostgreSQL or SQLite into st. It reads only enough to find the statement's kind, table and
 // clauses. The database checks the rest when the statement runs.
 func walk(src *source, st *Statement) error {
-	last := len(src.tokens) - 1
-	if src.tokens[last].depth != 0 || src.punct(last, '(') || src.punct(last, '[') {
+	if src.hasOpenParenthesis() {
 		return src.syntaxAt(len(src.sql), "a parenthesis does not close")
 	}
 	parseStatement := src.statements[strings.ToUpper(src.text(0))]

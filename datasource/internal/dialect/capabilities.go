@@ -23,6 +23,8 @@ type Capabilities struct {
 	ScanLocks bool
 	// UnionLookups means that rows are best locked by a UNION with one SELECT for each key.
 	UnionLookups bool
+	// NamesLockedTables means that a locking clause beside a table function must list the other tables, as in FOR UPDATE OF a.
+	NamesLockedTables bool
 	// ErrorAborts means that any failed statement aborts the transaction, until it is rolled back to a savepoint.
 	ErrorAborts bool
 	// LateErrors means that the server may roll the transaction back after it has sent a query's first rows.

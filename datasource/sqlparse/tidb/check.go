@@ -21,6 +21,9 @@ const (
 	// mysqlDeterministic lists common built-in functions whose result depends only on their arguments.
 	mysqlDeterministic = " date_add date_sub adddate subdate date_format datediff timestampdiff unix_timestamp from_unixtime str_to_date " +
 		"year month day hour minute if isnull find_in_set json_unquote json_contains substring_index locate instr "
+	// mysqlAggregates lists the aggregate functions. In a statement's outline, they look like ordinary functions.
+	mysqlAggregates = " avg bit_and bit_or bit_xor count group_concat json_arrayagg json_objectagg max min st_collect " +
+		"std stddev stddev_pop stddev_samp sum var_pop var_samp variance "
 )
 
 // isRepeatable reports whether a WHERE clause selects the same rows when it runs again. It refuses a clause that has side
@@ -123,9 +126,11 @@ func hasAggregate(fields *ast.FieldList) bool {
 type aggregateVisitor struct{ found bool }
 
 func (v *aggregateVisitor) Enter(n ast.Node) (ast.Node, bool) {
-	switch n.(type) {
+	switch n := n.(type) {
 	case *ast.AggregateFuncExpr, *ast.WindowFuncExpr:
 		v.found = true
+	case *ast.FuncCallExpr:
+		v.found = v.found || n.Schema.L == "" && strings.Contains(mysqlAggregates, " "+n.FnName.L+" ")
 	}
 	return n, v.found
 }

@@ -10,11 +10,15 @@ import (
 // functions. A qualified name is returned as "schema.name". Names fails if the text does not parse. It also fails for
 // PREPARE and EXECUTE, which hide the statement that the server will run.
 func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string, err error) {
-	sql, err = sqlparse.Bytewise(mode, sql)
+	src, err := sqlparse.NewSource(mode, sql)
 	if err != nil {
 		return nil, nil, err
 	}
-	node, err := parseText(sql, mode)
+	returning := ""
+	node, err := parseText(src.Text(), mode)
+	if err != nil {
+		node, returning, err = parseOutline(src, err)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -24,6 +28,13 @@ func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string,
 	}
 	var v nameVisitor
 	node.Accept(&v)
+	if returning != "" {
+		query, err := parseText(returning, mode)
+		if err != nil {
+			return nil, nil, err
+		}
+		query.Accept(&v)
+	}
 	return v.tables, v.functions, nil
 }
 
@@ -35,7 +46,10 @@ func (v *nameVisitor) Enter(n ast.Node) (ast.Node, bool) {
 	case *ast.TableName:
 		v.tables = append(v.tables, qualified(n.Schema, n.Name))
 	case *ast.FuncCallExpr:
-		v.functions = append(v.functions, qualified(n.Schema, n.FnName))
+		// The parser turns a literal such as DATE '2020-01-01' into a call.
+		if name := n.FnName.L; name != ast.DateLiteral && name != ast.TimeLiteral && name != ast.TimestampLiteral {
+			v.functions = append(v.functions, qualified(n.Schema, n.FnName))
+		}
 	}
 	return n, false
 }

@@ -20,7 +20,10 @@ func TestNames(t *testing.T) {
 		{"INSERT INTO a SELECT id, tax(n) FROM b WHERE at < NOW()", []string{"a", "b"}, []string{"tax", "NOW"}},
 		{"REPLACE INTO `A` VALUES (shop.next())", []string{"A"}, []string{"shop.next"}},
 		{"CALL pay(1)", nil, []string{"pay"}},
-		{"SELECT 1", nil, nil},
+		{"SELECT 1, DATE '2020-01-01'", nil, nil},
+		{"UPDATE a, JSON_TABLE((SELECT doc FROM b), '$' COLUMNS (n INT PATH '$')) j SET a.n = CAST(shop.tax(j.n) AS INT)",
+			[]string{"a", "b"}, []string{"COALESCE", "JSON_TABLE", "COLUMNS", "COALESCE", "CAST", "shop.tax"}},
+		{"DELETE FROM a RETURNING tax(n), (SELECT n FROM b)", []string{"a", "b"}, []string{"tax"}},
 	} {
 		tables, functions, err := tidb.Parser{}.Names(c.sql, 0)
 		require.NoError(t, err, c.sql)

@@ -29,18 +29,17 @@ func (Parser) Parse(sql string, mode sqlparse.Mode) (*sqlparse.Statement, error)
 // buildStatement is the sqlparse.Grammar for MySQL. It parses the statement with TiDB's parser, and fills in st from the syntax
 // tree.
 func buildStatement(src *sqlparse.Source, st *sqlparse.Statement) error {
-	node, err := parseTree(src)
+	node, err := parseText(src.Text(), src.Mode())
 	if err != nil && src.OnlyReads() { // The server supports more syntax than the parser, so let it check a plain read.
 		st.Kind = sqlparse.Read
 		return nil
 	}
-	// The statement may use a name that the parser treats as a keyword. Try again with such names quoted.
+	if err != nil && src.IsShow() {
+		st.Kind = sqlparse.Local
+		return nil
+	}
 	if err != nil {
-		src.Quote(nonReservedOnServer)
-		if retried, retryErr := parseTree(src); retryErr == nil {
-			node = retried
-			err = nil
-		}
+		node, _, err = parseOutline(src, err)
 	}
 	if err != nil {
 		if src.Has(sqlparse.Into) && src.IsSelect() {
@@ -64,14 +63,23 @@ func buildStatement(src *sqlparse.Source, st *sqlparse.Statement) error {
 	}
 }
 
-// parseTree parses a statement into a syntax tree. If that fails, it tries again without MariaDB's RETURNING clause, which
-// the parser does not support.
-func parseTree(src *sqlparse.Source) (ast.StmtNode, error) {
-	node, err := parseText(src.Text(), src.Mode())
-	if err != nil && src.Has(sqlparse.Returning) && !src.IsSelect() {
-		return parseText(src.BeforeReturning(), src.Mode())
+// parseOutline parses a statement whose text the parser has rejected with the error rejection. It parses the statement's
+// outline, which lacks the expressions that the parser does not know. returning is the query that stands for MariaDB's
+// RETURNING clause, or "".
+func parseOutline(src *sqlparse.Source, rejection error) (node ast.StmtNode, returning string, _ error) {
+	parses := func(sql string) bool {
+		_, err := parseText(sql, src.Mode())
+		return err == nil
 	}
-	return node, err
+	// The statement may also use a name that the parser treats as a keyword. So the second try quotes such names.
+	for _, quoted := range []string{"", nonReservedOnServer} {
+		src.Quote(quoted)
+		outline, returning := src.Outline(parses)
+		if node, err := parseText(outline, src.Mode()); err == nil {
+			return node, returning, nil
+		}
+	}
+	return nil, "", rejection
 }
 
 // nonReservedOnServer lists words that the parser treats as keywords, but that MariaDB or some version of MySQL accepts as

@@ -126,6 +126,7 @@ func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, vers
 	imitation := dialect.ImitatesMySQL(product + version)
 	d.caps.OneTrip = d.caps.Pipelining && !imitation
 	d.caps.CountChecks = d.caps.OneTrip
+	d.caps.NamesLockedTables = !imitation && !strings.Contains(version, "MariaDB")
 	if !imitation { // An imitation may accept a setting, and then fail later statements because of it.
 		d.probeTimeLimits(ctx, s)
 		d.probeAutocommit(ctx, s)

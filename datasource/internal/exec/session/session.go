@@ -86,8 +86,11 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 }
 
 // OwnText returns the text to send for one of AT's own queries. A session may have a time limit that applies to queries
-// but not to writes. If the query serves a write, OwnText exempts it from that limit.
+// but not to writes. If the query serves a write, OwnText exempts it from that limit. It also adapts the locking clauses.
 func (s *Session) OwnText(query string) string {
+	if s.Caps.NamesLockedTables {
+		query = sqlparse.WithLockedTablesNamed(s.QuoteMode(), query)
+	}
 	if d, ok := s.Dialect.(dialect.SelectTimer); ok && s.ServesWrite {
 		return d.Untimed(query, s.QuoteMode())
 	}
