@@ -6,7 +6,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"math"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -330,65 +329,6 @@ func TestTheDriversAbilitiesStay(t *testing.T) {
 		require.ErrorContains(t, err, "READ ONLY")
 		require.NoError(t, tx.Rollback())
 		assert.Empty(t, e.tc.branchesOf(x))
-	})
-}
-
-// Under READ COMMITTED another session may add a row between the image and the
-// statement. Such a change has no image, so it must not be committed.
-func TestRowsThatMoveAreNoticed(t *testing.T) {
-	cases := map[string]struct{ statement, move string }{
-		"update":                         {"UPDATE stock SET note = 'big' WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"update beside a row that stays": {"UPDATE stock SET note = 'b' WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"upsert without a guard":         {"INSERT IGNORE INTO stock VALUES (9, 1, 'mine') ON DUPLICATE KEY UPDATE note = 'mine'", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"replace beside an old row":      {"REPLACE INTO stock VALUES (1, 1, 'a'), (9, 1, 'mine')", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"delete":                         {"DELETE FROM stock WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
-	}
-	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
-		f := e.inner.(*faulty)
-		each(t, e, cases, func(t *testing.T, _ string, c struct{ statement, move string }) {
-			f.executing = func(query string) {
-				if query == c.statement {
-					e.run(c.move)
-				}
-			}
-			ctx, x := e.global()
-			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-			require.NoError(t, err)
-			_, err = tx.Exec(c.statement)
-			require.ErrorIs(t, err, at.ErrRowsMoved)
-			_, err = tx.Exec("SELECT 1")
-			require.ErrorIs(t, err, at.ErrMustRollBack)
-			require.ErrorIs(t, tx.Commit(), at.ErrMustRollBack)
-			assert.Empty(t, e.tc.branchesOf(x))
-			assert.Equal(t, "1|10|a\n2|20|b\n3|30|<nil>\n9|90|new\n", e.dump(allStock))
-			e.requireClean("stock")
-		})
-	})
-}
-
-// Under READ COMMITTED, the query of an INSERT … SELECT may find more rows than AT saw when it ran that query
-// beforehand.
-func TestASelectedUpsertThatFindsMoreRows(t *testing.T) {
-	ddl := append(slices.Clone(stock), "CREATE TABLE fresh (id INT PRIMARY KEY, n INT)")
-	const statement = "INSERT INTO stock (id, n) SELECT id, n FROM fresh ON DUPLICATE KEY UPDATE n = VALUES(n)"
-	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, ddl, func(t *testing.T, e *env) {
-		before := e.dump(allStock)
-		e.inner.(*faulty).executing = func(query string) {
-			if query == statement {
-				e.run("INSERT INTO fresh VALUES (9, 90)")
-			}
-		}
-		for _, known := range []string{"none", "one that stays as it is"} {
-			ctx, _ := e.global()
-			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-			require.NoError(t, err)
-			_, err = tx.Exec(statement)
-			assert.ErrorIs(t, err, at.ErrRowsMoved, known)
-			require.NoError(t, tx.Rollback())
-			require.Equal(t, before, e.dump(allStock))
-			e.run("UPDATE fresh SET id = 1, n = 10 ORDER BY id LIMIT 1")
-			e.run("DELETE FROM fresh WHERE id = 9")
-		}
 	})
 }
 

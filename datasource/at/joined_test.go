@@ -1,7 +1,6 @@
 package at_test
 
 import (
-	"database/sql"
 	"database/sql/driver"
 	"strings"
 	"testing"
@@ -166,25 +165,20 @@ func TestRowsThatMoveInBulkAreNoticed(t *testing.T) {
 	}
 	onMySQL(t, s, ddl, func(t *testing.T, e *env) {
 		const statement = "UPDATE bulk b JOIN want w ON w.n = b.n SET b.m = w.m, w.m = 2"
-		for _, moves := range []bool{true, false} {
+		for _, moves := range []bool{false, true} {
 			e.inner.(*faulty).executing = func(query string) {
 				if query == statement && moves {
 					e.run("INSERT INTO bulk VALUES (2000, 1, 0)")
 				}
 			}
+			before := e.dump("SELECT COUNT(*) FROM bulk")
 			ctx, x := e.global()
-			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
-			require.NoError(t, err)
-			_, err = tx.Exec(statement)
-			if moves {
-				require.ErrorIs(t, err, at.ErrRowsMoved)
-				require.NoError(t, tx.Rollback())
-				continue
-			}
+			_, err := readCommitted(ctx, e.db, statement)
 			require.NoError(t, err, "the row that stays as it is counts, too")
-			require.NoError(t, tx.Commit())
+			assert.Equal(t, "0\n", e.dump("SELECT COUNT(*) FROM bulk WHERE m = 0"))
 			e.tc.rollback(x)
-			assert.Equal(t, "1002\n", e.dump("SELECT COUNT(*) FROM bulk WHERE m = 0"))
+			assert.Equal(t, "0\n", e.dump("SELECT COUNT(*) FROM bulk WHERE m <> 0"))
+			assert.Equal(t, moves, before != e.dump("SELECT COUNT(*) FROM bulk"))
 		}
 	})
 }

@@ -84,8 +84,7 @@ func TestAnUpsertProvesItsNewRowsWithoutASecondConnection(t *testing.T) {
 				due <- struct{}{}
 				err := upsertAlone(e, level, statement, true)
 				assert.Equal(t, before+"8|80|new\n9|90|new\n", e.dump(allStock), statement)
-				assert.ErrorIs(t, err, at.ErrRowsMoved, statement)
-				assert.ErrorIs(t, err, rm.ErrLockConflict, "for which a global transaction is retried")
+				assert.NoError(t, err, statement)
 				e.run("DELETE FROM stock WHERE id > 3")
 			}
 		}
@@ -104,6 +103,9 @@ func TestAnUpsertWhoseTriggerUpdatesRows(t *testing.T) {
 			wrap:   func(driver.Connector) driver.Connector { return exhaustibleServer(e.inner.(*exhaustible).Connector) },
 			config: func(c *at.Config) { c.TrustedTriggers = "stock.*" },
 		})
-		assert.ErrorContains(t, upsertAlone(alone, sql.LevelReadCommitted, unguardedUpserts[1], true), "second connection")
+		err := upsertAlone(alone, sql.LevelReadCommitted, unguardedUpserts[1], true)
+		assert.ErrorContains(t, err, "second connection")
+		assert.ErrorIs(t, err, at.ErrRowsMoved)
+		assert.ErrorIs(t, err, rm.ErrLockConflict, "for which a global transaction is retried")
 	})
 }

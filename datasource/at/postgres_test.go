@@ -231,28 +231,24 @@ func TestSchemas(t *testing.T) {
 	assert.Equal(t, before, all())
 }
 
-// Under READ COMMITTED another session may add a row between the image and the
-// UPDATE. The server's answer shows it, and the change is not committed.
-func TestPostgresRowsThatMoveAreNoticed(t *testing.T) {
+// The function's result for row 3 changes after its first call. An ordinary statement evaluates its WHERE once.
+func TestPostgresAConditionThatBeginsToMatch(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock,
 		"CREATE SEQUENCE calls",
-		// The function's result for row 3 changes after the first call. That simulates a row that another session adds
-		// between the before image and the UPDATE.
 		"CREATE FUNCTION late(id INT) RETURNS BOOL LANGUAGE sql VOLATILE AS $$ SELECT id < 3 OR nextval('calls') > 1 $$")...)
 	before := e.dump(allStock)
-	ctx, x := e.global()
-	tx, err := e.db.BeginTx(ctx, nil)
-	require.NoError(t, err)
-	_, err = tx.ExecContext(ctx, "SAVEPOINT s")
-	require.NoError(t, err)
-	_, err = tx.ExecContext(ctx, "UPDATE stock SET n = 0 WHERE late(id)")
-	require.ErrorIs(t, err, at.ErrRowsMoved)
-	require.ErrorContains(t, err, "id=3")
-	_, err = tx.ExecContext(ctx, "ROLLBACK TO s")
-	require.NoError(t, err)
-	require.NoError(t, tx.Commit())
-	assert.Empty(t, e.tc.branchesOf(x))
-	assert.Equal(t, before, e.dump(allStock))
+	for statement, want := range map[string]string{
+		"UPDATE stock SET n = 0 WHERE late(id) AND id > 1": "1|10|a\n2|0|b\n3|30|<nil>\n",
+		"UPDATE stock SET n = 0 WHERE id = 3 AND late(id)": before,
+	} {
+		e.run("ALTER SEQUENCE calls RESTART")
+		ctx, x := e.global()
+		_, err := readCommitted(ctx, e.db, "SELECT 1", statement)
+		require.NoError(t, err)
+		assert.Equal(t, want, e.dump(allStock))
+		e.tc.rollback(x)
+		assert.Equal(t, before, e.dump(allStock))
+	}
 }
 
 // In a REPEATABLE READ transaction, the server refuses to change a row that another transaction has changed. So an

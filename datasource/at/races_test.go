@@ -27,6 +27,8 @@ func TestRowsThatAppearAfterTheImage(t *testing.T) {
 		"INSERT IGNORE INTO stock VALUES (1, 1, 'x'), (7, 1, 'x'), (9, 1, 'x')":        "7|1|x\n" + appeared,
 		"INSERT IGNORE INTO stock VALUES (7, 1, 'x'), (9, 1, 'x') RETURNING n":         "7|1|x\n" + appeared,
 		"UPDATE stock SET n = n - 1 WHERE id = 9 AND n > 0":                            "8|80|new\n9|89|new\n",
+		"UPDATE stock SET note = 'b' WHERE n >= 20":                                    "8|80|b\n9|90|b\n", // Row 2 keeps its values, so the count proves little.
+		"DELETE FROM stock WHERE n >= 20":                                              "",
 		"DELETE FROM stock WHERE id IN (1, 9)":                                         "8|80|new\n",
 	}
 	for _, countsFound := range []bool{false, true} {
@@ -101,7 +103,7 @@ func TestAnUpsertTakesNoForeignRowForItsOwn(t *testing.T) {
 			due <- struct{}{}
 			err := run(statement)
 			require.Equal(t, before+"8|80|new\n9|90|new\n", e.dump(allStock), statement)
-			require.ErrorContains(t, err, "another session has inserted")
+			require.NoError(t, err, statement)
 			e.run("DELETE FROM stock WHERE id > 3")
 		}
 		require.NoError(t, run("DELETE FROM stock WHERE id = 2", "REPLACE INTO stock VALUES (1, 1, 'x'), (2, 2, 'x'), (7, 7, 'x')"))
@@ -119,26 +121,4 @@ func TestAnUpsertWhoseRowsConflictRunsOnce(t *testing.T) {
 		e.tc.rollback(x)
 		require.Empty(t, e.dump("SELECT * FROM tag"))
 	})
-}
-
-// The function simulates a restock that happens between the before image and the debit.
-func TestPostgresADebitThatBeginsToMatch(t *testing.T) {
-	e := onPostgres(t, settings{}, append(stock, "CREATE SEQUENCE calls",
-		"CREATE FUNCTION restocked(id INT) RETURNS BOOL LANGUAGE plpgsql AS $$ BEGIN RETURN id = 3 AND nextval('calls') > 1; END $$")...)
-	const debit = "UPDATE stock SET n = n - 1 WHERE id = 3 AND restocked(id)"
-	before := e.dump(allStock)
-	for _, statements := range [][]string{{debit}, {"UPDATE stock SET n = 0 WHERE id = 1", debit}} {
-		e.run("ALTER SEQUENCE calls RESTART")
-		ctx, x := e.global()
-		tx, err := e.db.BeginTx(ctx, nil)
-		require.NoError(t, err)
-		for _, statement := range statements {
-			_, err = tx.Exec(statement)
-			require.NoError(t, err)
-		}
-		require.NoError(t, tx.Commit())
-		require.Equal(t, "29\n", e.dump("SELECT n FROM stock WHERE id = 3"))
-		e.tc.rollback(x)
-		require.Equal(t, before, e.dump(allStock))
-	}
 }

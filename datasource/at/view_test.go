@@ -88,8 +88,7 @@ func TestLockingTablesWithoutKeys(t *testing.T) {
 	})
 }
 
-// The statement's subquery sees a change that was committed after the query for the before image, and so selects a
-// different row.
+// A change is committed after the query for the before image has begun. The statement's subquery would now select another row.
 func TestAnUpdateThroughAViewThatFindsAnotherRow(t *testing.T) {
 	const take = "UPDATE jobs SET state = 'mine' WHERE id = (SELECT min(id) FROM job WHERE state = 'new')"
 	e := openPostgres(t, settings{}, []string{"CREATE TABLE job (id INT PRIMARY KEY, state TEXT)", "INSERT INTO job VALUES (1, 'new'), (2, 'new')",
@@ -108,9 +107,8 @@ func TestAnUpdateThroughAViewThatFindsAnotherRow(t *testing.T) {
 		return e.dump("SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") == "1\n"
 	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, other.Commit())
-	if err := <-taken; err != nil { // No error means that AT has run the statement again.
-		require.ErrorIs(t, err, at.ErrRowsMoved)
-	}
+	require.NoError(t, <-taken)
+	require.Equal(t, "1|mine\n2|new\n", e.dump("SELECT * FROM job ORDER BY id"), "as in an ordinary transaction")
 	e.tc.rollback(x)
 	require.Equal(t, "1|theirs\n2|new\n", e.dump("SELECT * FROM job ORDER BY id"))
 }

@@ -59,13 +59,13 @@ func writeElement(b *strings.Builder, v any) {
 	b.WriteByte('"')
 }
 
-func (postgresDatabase) whereMany(_ string, t *schema.Table, keys [][]any, first int) (string, []any) {
+func (postgresDatabase) whereMany(qualifier string, t *schema.Table, keys [][]any, first int) (string, []any) {
 	columns := make([]schema.Column, len(t.PrimaryKey))
 	names := make([]string, len(t.PrimaryKey))
 	members := make([]string, len(t.PrimaryKey))
 	for i, name := range t.PrimaryKey {
 		columns[i], _ = t.Column(name)
-		names[i] = schema.PostgreSQL.Quote(name)
+		names[i] = qualifier + schema.PostgreSQL.Quote(name)
 		members[i] = Member(columns[i], i)
 	}
 	from, args := RowSet(columns, len(keys), first, func(row, column int) any { return keys[row][column] })

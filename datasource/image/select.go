@@ -116,7 +116,7 @@ func WhereKeys(d schema.Dialect, t *schema.Table, keys [][]any, first int) (stri
 	return WhereKeysOf(d, "", t, keys, first)
 }
 
-// WhereKeysOf is like WhereKeys, but prefixes the column names with qualifier. PostgreSQL does not need a qualifier.
+// WhereKeysOf is like WhereKeys, but prefixes the column names with qualifier.
 func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]any, first int) (string, []any) {
 	if qualifier != "" {
 		qualifier = d.Quote(qualifier) + "."

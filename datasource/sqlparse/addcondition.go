@@ -39,3 +39,29 @@ func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ strin
 	start := src.tokens[where.from-1].end
 	return query[:start] + " (" + query[start:cut] + ") AND " + condition + query[cut:], position, nil
 }
+
+// Restrict makes an UPDATE or DELETE of PostgreSQL change only rows that meet a condition. If keepsWhere is false, the
+// statement's own WHERE has no effect any more. It stays in the text, because the server needs it to infer the types of its
+// placeholders.
+func Restrict(d schema.Dialect, statement, condition string, keepsWhere bool) (string, error) {
+	rules, err := dialectOf(d, 0)
+	if err != nil {
+		return "", err
+	}
+	src, err := scan(rules, statement)
+	if err != nil {
+		return "", err
+	}
+	clauses, firstClause := src.findClauses(0)
+	where := clauses[sectionWhere]
+	if where.empty() {
+		cut := src.tokens[firstClause-1].end
+		return statement[:cut] + " WHERE " + condition + statement[cut:], nil
+	}
+	start, end := src.tokens[where.from].start, src.tokens[where.to-1].end
+	own := "(" + statement[start:end] + ")"
+	if !keepsWhere {
+		own = "(true OR " + own + ")"
+	}
+	return statement[:start] + " (" + condition + ") AND " + own + statement[end:], nil
+}

@@ -225,6 +225,12 @@ func (s *source) withLockingSubqueries(p span) Expr {
 	if !s.subqueriesReadSnapshot {
 		return s.expr(p)
 	}
+	return s.withLockingQueries(p, false /* isQuery */)
+}
+
+// withLockingQueries implements withLockingSubqueries for MySQL. If isQuery is true, the span is a query and gets locking
+// clauses too.
+func (s *source) withLockingQueries(p span, isQuery bool) Expr {
 	added := map[int]string{}
 	levels := []nestingLevel{{}} // one level for the span itself, and one for each open parenthesis
 	for i := p.from; i < p.to; i++ {
@@ -235,7 +241,7 @@ func (s *source) withLockingSubqueries(p span) Expr {
 		case s.punct(i, ')') && len(levels) > 1:
 			added[i] = current.suffix()
 			levels = levels[:len(levels)-1]
-		case len(levels) == 1: // The token is not inside a subquery.
+		case len(levels) == 1 && !isQuery: // The token is not inside a subquery.
 		case s.beginsTableQuery(i) && !current.afterSetOperator: // It may follow a WITH clause.
 			current.needsLock = true
 			current.first = i
@@ -261,7 +267,9 @@ func (s *source) withLockingSubqueries(p span) Expr {
 			current.needsLock = false
 		}
 	}
-	return s.exprWith(p, added)
+	e := s.exprWith(p, added)
+	e.SQL += levels[0].suffix()
+	return e
 }
 
 // beginsTableQuery reports whether a query that may read tables begins at token i.
@@ -272,11 +280,9 @@ func (s *source) beginsTableQuery(i int) bool {
 // fillRowClauses fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter
 // repeatable is true if the WHERE clause selects the same rows when it runs again.
 //
-// A separate image query could find different rows if repeatable is false, or if
-// there is a LIMIT, under which rows can tie. In those cases the statement is also
-// split. A SELECT is split into Head and Tail, so that AT can add the key columns to
-// the query itself. A write is split into Before and After, so that AT can replace
-// these clauses with the keys that the image query has found.
+// A separate image query could find different rows if repeatable is false, or if there is a LIMIT, under which rows can
+// tie. A SELECT is then split into Head and Tail, so that AT can add the key columns to the query itself. A write is split
+// into Before and After, so that AT can replace these clauses with the keys that the image query has found.
 func (s *source) fillRowClauses(st *Statement, clauses [sectionCount]span, repeatable bool) {
 	st.Where = s.withLockingSubqueries(clauses[sectionWhere])
 	limited := !clauses[sectionLimit].empty()
@@ -285,11 +291,14 @@ func (s *source) fillRowClauses(st *Statement, clauses [sectionCount]span, repea
 		st.OrderBy = s.expr(clauses[sectionOrder])
 	}
 	st.Limit = s.expr(clauses[sectionLimit])
-	if repeatable && !limited {
+	if st.Kind == SelectForUpdate {
+		if !repeatable || limited {
+			s.splitBeforeFrom(st, clauses)
+		}
 		return
 	}
-	if st.Kind == SelectForUpdate {
-		s.splitBeforeFrom(st, clauses)
+	st.Unrepeatable = !repeatable || limited
+	if s.numberedPlaceholders {
 		return
 	}
 	end := len(s.tokens)

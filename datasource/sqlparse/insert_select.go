@@ -46,23 +46,10 @@ func (s *Source) Select() (Expr, bool) {
 	}
 
 	end := len(src.tokens)
-	omitLock := src.punct(begin, '(') // a query in parentheses gets its locking clause inside them
 	for i := begin; i < end; i++ {
-		if src.tokens[i].depth != 0 {
-			continue
-		}
-		switch {
-		case src.word(i, "ON", "DUPLICATE", "KEY"), src.word(i, "RETURNING") && !src.punct(i-1, '.'):
+		if src.isTopLevelWord(i, "ON", "DUPLICATE", "KEY") || src.isTopLevelWord(i, "RETURNING") && !src.punct(i-1, '.') {
 			end = i
-		case src.word(i, "FOR", "UPDATE"), src.word(i, "FOR", "SHARE"), src.word(i, "LOCK", "IN"):
-			omitLock = true // the query already has a locking clause
-		case src.word(i, "UNION"), src.word(i, "EXCEPT"), src.word(i, "INTERSECT"):
-			omitLock = true // the query cannot take a locking clause
 		}
 	}
-	query := src.withLockingSubqueries(span{begin, end})
-	if !omitLock {
-		query.SQL += " LOCK IN SHARE MODE"
-	}
-	return query, true
+	return src.withLockingQueries(span{begin, end}, true /* isQuery */), true
 }

@@ -92,7 +92,7 @@ func show(st *sqlparse.Statement, err error) string {
 	line("where", st.Where.SQL != "", "%s %v", st.Where.SQL, st.Where.Params)
 	line("order by", st.OrderBy.SQL != "", "%s %v", st.OrderBy.SQL, st.OrderBy.Params)
 	line("limit", st.Limit.SQL != "", "%s %v", st.Limit.SQL, st.Limit.Params)
-	line("by key", st.Before.SQL != "", "%s %v … %s %v", st.Before.SQL, st.Before.Params, st.After.SQL, st.After.Params)
+	line("by key", st.Unrepeatable, "%s %v … %s %v", st.Before.SQL, st.Before.Params, st.After.SQL, st.After.Params)
 	line("lock", st.ForUpdateSuffix != "", "%s", st.ForUpdateSuffix)
 	verbs := map[sqlparse.SavepointVerb]string{
 		sqlparse.SetSavepoint: "set", sqlparse.RollbackToSavepoint: "roll back to", sqlparse.ReleaseSavepoint: "release",

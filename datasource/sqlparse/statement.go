@@ -133,10 +133,12 @@ type Statement struct {
 	// A rollback restores rows in the reverse order of OrderBy, so that each step satisfies the same unique and foreign
 	// keys as it did originally. OrderBy is empty for a SELECT without Limit.
 	Where, OrderBy, Limit Expr
-	// Before and After are the text of an UPDATE or DELETE before and after Where, OrderBy and Limit. They are set only
-	// if those clauses might select different rows when they run again. AT then replaces the clauses with the primary
-	// keys of the rows that the image query has found.
+	// Before and After are the text of an UPDATE or DELETE before and after Where, OrderBy and Limit. With them, AT can
+	// replace those clauses with the primary keys of the rows that the image query has found. They are empty on PostgreSQL,
+	// where Restrict does that.
 	Before, After Expr
+	// Unrepeatable is set for an UPDATE or DELETE whose clauses might select different rows when they run again.
+	Unrepeatable bool
 	// Equalities lists the conjuncts "column = value" and "column IN (value, …)" in the WHERE of an UPDATE, DELETE or
 	// SELECT … FOR UPDATE, in order. The WHERE may have other conjuncts as well. In a join, each table gets the
 	// equalities whose column is qualified with that table, and all unqualified equalities.

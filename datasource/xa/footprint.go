@@ -239,7 +239,7 @@ func (f footprint) parse(mode sqlparse.Mode) *rowSet {
 		return nil
 	}
 	_, calls := sqlparse.BodyIn(schema.MySQL, mode, st.Where.SQL)
-	if len(calls) > 0 || st.Before.SQL != "" { // The parser sets Before if the clauses may select other rows when they run again.
+	if len(calls) > 0 || st.Unrepeatable {
 		return nil
 	}
 	if unrepeatablePattern.MatchString(st.Where.SQL + " " + st.ForUpdateSuffix) {

@@ -21,6 +21,8 @@ type Capabilities struct {
 	// ScanLocks means that a locking read locks every row that it scans, and that a plain read starts the transaction's
 	// snapshot, as in InnoDB.
 	ScanLocks bool
+	// GapLocks means that under REPEATABLE READ, a locking read also keeps other transactions from adding matching rows.
+	GapLocks bool
 	// UnionLookups means that rows are best locked by a UNION with one SELECT for each key.
 	UnionLookups bool
 	// NamesLockedTables means that a locking clause beside a table function must list the other tables, as in FOR UPDATE OF a.
@@ -113,9 +115,6 @@ type ImageReturner interface {
 	// CountUpdated counts the rows among keys that an upsert has updated. It is for partitioned tables, where RowOrigin
 	// cannot distinguish updates from inserts.
 	CountUpdated(ctx context.Context, s Session, table *schema.Table, keys [][]any) (int, error)
-	// RowVersions locks the rows with the given keys, and returns a version text for each. The text changes whenever
-	// the row is updated.
-	RowVersions(ctx context.Context, s Session, table *schema.Table, keys [][]any) ([][]any, error)
 	// Isolation returns the isolation level of the session's transaction, in lower case.
 	Isolation(ctx context.Context, s Session) (string, error)
 	// CTE rewrites a statement so that it also returns the before and after images. tables must have one entry for each
@@ -128,7 +127,8 @@ type CTE struct {
 	SQL string
 	// Extra is the number of result columns that were added after the application's columns.
 	Extra int
-	// Decode converts the extra columns of one result row.
+	// Decode converts the extra columns of one result row. With an error of the class ConcurrentUpdate, it still returns the
+	// row's Table and After.
 	Decode func(extra []any) (ChangedRow, error)
 }
 

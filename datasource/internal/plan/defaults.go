@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxPlaceholders is the maximum number of placeholders in one statement.
-const maxPlaceholders = 65535
+// MaxPlaceholders is the maximum number of placeholders in one statement.
+const MaxPlaceholders = 65535
 
 // planInsert is the entry point for planning an INSERT. Refinements of the plan call chooseInsertStrategy directly.
 //
@@ -76,9 +76,9 @@ func usedDefaults(t Target) map[string]string {
 func (p Plan) WithValues(rows [][]any) (_ Plan, text string, err error) {
 	t := p.Targets[0]
 	p.Args = slices.Concat(rows...)
-	if len(p.Args) > maxPlaceholders {
+	if len(p.Args) > MaxPlaceholders {
 		return p, "", sqlparse.Refuse(
-			fmt.Sprintf("an INSERT … SELECT of more than %d values into table %s that gives no primary key", maxPlaceholders, t.Table.Name),
+			fmt.Sprintf("an INSERT … SELECT of more than %d values into table %s that gives no primary key", MaxPlaceholders, t.Table.Name),
 			"insert fewer rows with each statement")
 	}
 	var names []string

@@ -181,7 +181,7 @@ func New(in Input) (p Plan, err error) {
 
 	for _, t := range p.Targets {
 		err := in.checkWrite(t)
-		if err != nil && in.Callback && st.Wrapped == nil && st.Before.SQL == "" { // Its rows can still be checked.
+		if err != nil && in.Callback && st.Wrapped == nil && !st.Unrepeatable { // Its rows can still be checked.
 			p.Targets = keyed
 			p.Strategy = CheckThenRun
 			return p, nil
@@ -210,7 +210,7 @@ func (p Plan) chooseChangeStrategy() Strategy {
 	switch {
 	case st.Joined != nil && caps.MultiTableWrites:
 		return MultiTable
-	case !caps.ReturnsImages && st.Before.SQL != "": // Before is set if WHERE may match other rows the second time.
+	case !caps.ReturnsImages && st.Unrepeatable:
 		return ImagesByKeys
 	case !caps.ReturnsImages || t.View != nil:
 		return Images

@@ -61,7 +61,7 @@ func WithoutParser() *Dialect {
 	return &Dialect{
 		Codec: dialect.Codec{Dialect: schema.MySQL}, tables: meta.New(schema.MySQL),
 		caps: dialect.Capabilities{
-			RowLocks: true, ScanLocks: true, LateErrors: true, XA: true, MultiTableWrites: true, CountsChanged: true,
+			RowLocks: true, ScanLocks: true, GapLocks: true, LateErrors: true, XA: true, MultiTableWrites: true, CountsChanged: true,
 			AutoIncrement: true, Pipelining: true, TextRounds: true, StatefulStatements: true, MaxKeys: 300,
 		},
 	}
@@ -126,6 +126,7 @@ func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, vers
 	imitation := dialect.ImitatesMySQL(product + version)
 	d.caps.OneTrip = d.caps.Pipelining && !imitation
 	d.caps.CountChecks = d.caps.OneTrip
+	d.caps.GapLocks = !imitation
 	d.caps.NamesLockedTables = !imitation && !strings.Contains(version, "MariaDB")
 	if !imitation { // An imitation may accept a setting, and then fail later statements because of it.
 		d.probeTimeLimits(ctx, s)

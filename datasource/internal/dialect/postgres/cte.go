@@ -110,6 +110,7 @@ func decodeReport(tables []*schema.Table, mainNumber int, report []any) (dialect
 		changed.Kind = sqlparse.Delete
 		changed.Before = row
 	case dialect.Text(report[5]) != "yes": // the old version is not the version that this statement replaced
+		changed.After = row
 		err = fmt.Errorf("table %s: %w", table.Name, errWrongOldVersion)
 	default:
 		changed.Kind = sqlparse.Update
@@ -186,10 +187,12 @@ func (w writingQuery) resultNames() (names []string) {
 //   - 'yes' if that old version is the one that this statement replaced
 //
 // If several transactions have locked the old version, its xmax is a multixact that lists them all, so the last column
-// checks the members too.
+// checks the members too. It does so only for numbers that can be multixacts, because the server raises an error for others.
 func (w writingQuery) reportList(number int) string {
 	return fmt.Sprintf(`CAST('%d' AS text), m."qiao:action", m."qiao:tableoid", m."qiao:image", b.was,
 		CASE WHEN b.ended = m."qiao:xmin" THEN 'yes' WHEN b.ended IS NULL OR b.ended = '0' THEN 'no'
+			WHEN pg_catalog.mxid_age(CAST(b.ended AS xid)) NOT BETWEEN 1 AND
+				(SELECT pg_catalog.mxid_age(datminmxid) FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()) THEN 'no'
 			WHEN EXISTS (SELECT 1 FROM pg_catalog.pg_get_multixact_members(CAST(b.ended AS xid)) AS x WHERE x.mode IN ('upd', 'nokeyupd') AND CAST(x.xid AS text) = m."qiao:xmin") THEN 'yes' ELSE 'no' END`, number)
 }
 

@@ -45,10 +45,3 @@ func (d *Dialect) CountUpdated(ctx context.Context, s dialect.Session, table *sc
 	rows, err := s.Query(ctx, "SELECT 1 FROM "+table.Quoted(d.ID())+" WHERE CAST(xmax AS text) <> '0' AND "+where, args...)
 	return len(rows), err
 }
-
-// RowVersions locks the rows with the given keys, and returns the physical location
-// of each. That location changes whenever the row is updated.
-func (d *Dialect) RowVersions(ctx context.Context, s dialect.Session, table *schema.Table, keys [][]any) ([][]any, error) {
-	where, args := d.WhereKeys("", table, keys)
-	return s.Query(ctx, "SELECT tableoid::text || ctid::text FROM "+table.Quoted(d.ID())+" WHERE "+where+d.ForUpdate(dialect.LockValues, ""), args...)
-}

@@ -136,6 +136,9 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 	return f
 }
 
+// LateRuns returns how often the statement has been taken back because it changed a row that its before image lacked.
+func (a *Attempt) LateRuns() int { return a.Budget.Used(retry.LateRow) }
+
 // Rerun asks the retry policy whether a strategy may repeat its run within this attempt. If not, it returns failure.
 // Otherwise it rewinds to the checkpoint from, unless that is nil, and returns nil if the strategy can run again.
 func (a *Attempt) Rerun(ctx context.Context, reason retry.Reason, failure error, from *Checkpoint) error {

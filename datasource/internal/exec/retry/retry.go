@@ -54,6 +54,9 @@ type Budget struct {
 	reloadedTables int
 }
 
+// Used returns the number of retries for a reason so far.
+func (b Budget) Used(r Reason) int { return b.attempts[r] + b.strategyRuns[r] }
+
 // Undo is the way in which a failed attempt is reverted.
 type Undo uint8
 

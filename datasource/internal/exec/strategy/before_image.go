@@ -27,14 +27,12 @@ type beforeImage struct {
 	rows image.Image
 	// cascade holds the rows that foreign key actions may change along with rows.
 	cascade *cascade
+	// restricts is true if the statement must be restricted to the keys of rows; see late_rows.go.
+	restricts bool
 }
 
 // readBefore reads and locks the before image of an UPDATE or DELETE, together with the rows that foreign keys will
 // change. It refuses the statement if these rows show that it could not be undone.
-//
-// If the image is empty, or has fewer rows than the statement gives keys for,
-// readBefore also prepares for late rows. These are rows that appear, or begin to
-// match, after the image was read. See expectLateRows.
 func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err error) {
 	b.Target = t
 	t, b.rows, err = lockBefore(ctx, s, t)
@@ -45,17 +43,10 @@ func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err
 		return b, err
 	}
 	b.cascade, err = findCascade(ctx, s, t, b.rows)
-	if err != nil {
-		return b, err
+	if err == nil && (s.Strategy == plan.Images || s.Strategy == plan.ImageReturning) {
+		b.restricts, err = s.restrictToImage(ctx, b)
 	}
-
-	if s.Strategy == plan.Images || s.Strategy == plan.ImageReturning {
-		expectedRows := max(len(s.KnownRows().Rows), 1)
-		if len(b.rows.Rows) < expectedRows {
-			return b, s.expectLateRows(ctx)
-		}
-	}
-	return b, nil
+	return b, err
 }
 
 // checkBefore refuses a statement whose before image is too large to record, holds deleted rows that a rollback could

@@ -91,8 +91,16 @@ func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter)
 		w.changes = changesByKind{}
 	}
 	visible := map[int]bool{} // the indexes of the result rows that the application gets
+	var updatedMeanwhile error
 	for i, extra := range out.Extra {
 		row, err := cte.Decode(extra)
+		if s.dialect.Classify(err).Is(dialect.ConcurrentUpdate) {
+			// Lock the row before the next run. Otherwise other writers of a busy row would overtake every run.
+			w := writers[row.Table]
+			w.notLocked.Rows = append(w.notLocked.Rows, row.After)
+			updatedMeanwhile = err
+			continue
+		}
 		if err != nil {
 			return session.Result{}, err
 		}
@@ -111,6 +119,9 @@ func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter)
 		if row.Visible {
 			visible[i] = true
 		}
+	}
+	if updatedMeanwhile != nil {
+		return session.Result{}, updatedMeanwhile
 	}
 	if err := checkLocked(ctx, s, writers); err != nil {
 		return session.Result{}, err

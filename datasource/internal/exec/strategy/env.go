@@ -46,6 +46,8 @@ type Attempt interface {
 	Mark(ctx context.Context, savepoint string) (*attempt.Checkpoint, error)
 	Here() attempt.Checkpoint
 	Rerun(ctx context.Context, reason retry.Reason, failure error, from *attempt.Checkpoint) error
+	// LateRuns returns how often the statement has been taken back because of late rows.
+	LateRuns() int
 }
 
 // RowLocks is the subset of the methods of rowlock.Locker that a strategy may call.

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
-	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -38,29 +37,23 @@ func runWithImages(ctx context.Context, s *Step) (session.Result, error) {
 // runImaged runs the statement after its before image b has been read.
 //
 // Normally the count of affected rows proves that only rows of b changed. If it cannot, runImaged restricts the
-// statement to the keys of b, or uses another proof. For example, the count of a
+// statement to the keys of b. For example, the count of a
 // DELETE omits any of its rows that a foreign key has deleted first
 // (cascade.deletesOwnRows).
 func runImaged(ctx context.Context, s *Step, b beforeImage) (outcome, error) {
 	st := s.Statement
-	countMayOmitRows := b.cascade.deletesOwnRows && s.caps.RowLocks
 	switch {
 	case b.cascade.deletesOwnRows && b.View != nil:
 		return outcome{}, sqlparse.Refuse("a DELETE through the view "+st.Table+" of rows that refer to each other",
 			"delete them from the table "+b.Table.Name)
-	case s.Strategy == plan.ImagesByKeys:
-		return runByKeys(ctx, s, b, st.Before, st.OrderBy)
-	case countMayOmitRows && !st.Returns:
-		return runByKeys(ctx, s, b, sqlparse.Expr{SQL: "DELETE FROM " + b.Table.Quoted(s.dialect.ID())}, sqlparse.Expr{})
-	case countMayOmitRows:
-		// Such a statement is not rewritten. It is safe only at an isolation level
-		// that keeps other transactions from adding matching rows.
-		if err := s.refusePhantoms(ctx, "a DELETE … RETURNING of rows that refer to each other with ON DELETE CASCADE,",
-			"leave RETURNING out, or use REPEATABLE READ"); err != nil {
+	case b.restricts && s.caps.ReturnsImages:
+		cmd, err := s.restricted(s.Request.Command(session.Buffer), b)
+		if err != nil {
 			return outcome{}, err
 		}
-	case s.caps.ReturnsImages && st.Kind == sqlparse.Update && len(b.rows.Rows) > 0:
-		return runVersioned(ctx, s, b)
+		return s.send(ctx, cmd)
+	case b.restricts, s.Strategy == plan.ImagesByKeys, b.cascade.deletesOwnRows && s.caps.RowLocks:
+		return runByKeys(ctx, s, b)
 	}
 	return s.run(ctx)
 }
@@ -69,12 +62,12 @@ func runImaged(ctx context.Context, s *Step, b beforeImage) (outcome, error) {
 // in the rest of it.
 const noRows = "1 = 0"
 
-// runByKeys runs the statement with the primary keys of the before image in place of its WHERE clause. head is the text
-// before WHERE. If there are too many keys for one condition, it runs several statements and combines their results.
-func runByKeys(ctx context.Context, s *Step, b beforeImage, head, orderBy sqlparse.Expr) (total outcome, err error) {
+// runByKeys runs the statement with the primary keys of the before image in place of its WHERE clause. If there are too many
+// keys for one condition, it runs several statements and combines their results.
+func runByKeys(ctx context.Context, s *Step, b beforeImage) (total outcome, err error) {
+	st := s.Statement
 	runWhere := func(where string, args []any) (outcome, error) {
-		return s.runRebuilt(ctx, s.Build().Clause("", head).Text(" WHERE "+where, args...).
-			Clause(" ORDER BY ", orderBy).Clause(" ", s.Statement.After))
+		return s.runRebuilt(ctx, s.Build().Clause("", st.Before).Text(" WHERE "+where, args...).Clause(" ORDER BY ", st.OrderBy).Clause(" ", st.After))
 	}
 	keys, err := rowread.Keys(b.Table, b.rows)
 	if err != nil {
@@ -102,41 +95,6 @@ func runByKeys(ctx context.Context, s *Step, b beforeImage, head, orderBy sqlpar
 	}
 	total.Summary = session.Affected(total.count)
 	return total, nil
-}
-
-// runVersioned runs an UPDATE on PostgreSQL, and verifies that it wrote only rows of the before image. The statement's
-// subqueries may match different rows than they did for the image. So runVersioned counts how many imaged rows have a
-// new row version, and compares that with the count of affected rows.
-func runVersioned(ctx context.Context, s *Step, b beforeImage) (out outcome, err error) {
-	keys, err := rowread.Keys(b.Table, b.rows)
-	if err != nil {
-		return out, err
-	}
-
-	// versions collects the row versions from both before and after the statement. Each written row adds a second one.
-	versions := map[string]bool{}
-	collectVersions := func() error {
-		rows, err := s.imageReturner().RowVersions(ctx, s.Session, b.Table, keys)
-		for _, row := range rows {
-			versions[dialect.Text(row[0])] = true
-		}
-		return err
-	}
-	if err := collectVersions(); err != nil {
-		return out, err
-	}
-	out, err = s.run(ctx)
-	if err != nil {
-		return out, err
-	}
-	if err := collectVersions(); err != nil {
-		return out, err
-	}
-
-	if written := len(versions) - len(keys); out.count > written {
-		return out, journal.RowsMoved(b.Table, "%d rows changed, %d of the imaged ones did", out.count, written)
-	}
-	return out, nil
 }
 
 // recordDelete verifies that a DELETE with count affected rows agrees with its before image, and records the deleted

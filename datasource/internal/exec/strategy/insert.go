@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -145,8 +146,8 @@ func (r insertSummary) LastInsertId() (int64, error) { return dialect.Int(r.id) 
 // insertByRange implements plan.InsertByRange. It runs an INSERT, and finds the new rows by reading upwards from the
 // first generated key.
 //
-// Other transactions may generate keys in the same range. The read then finds more rows than were inserted, and the
-// statement is rolled back and run again. By then the read has started the transaction's snapshot, which hides the rows
+// Other transactions may generate keys in the same range. The read then finds more rows than were inserted. If a side
+// connection cannot tell which those are, the statement is rolled back and run again. By then the read has started the transaction's snapshot, which hides the rows
 // that others insert later. Starting the snapshot before the first run would be wrong: if the statement waited for a
 // lock, the program would afterwards see rows from before that wait.
 func insertByRange(ctx context.Context, s *Step) (session.Result, error) {
@@ -208,9 +209,31 @@ func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, er
 	if err != nil {
 		return after, fmt.Errorf("after image of table %s: %w", table.Name, err)
 	}
+	if len(after.Rows) > out.count {
+		after = withoutCommitted(ctx, s, after)
+	}
 	if len(after.Rows) != out.count {
 		return after, keyUnknown(table, "%d rows were inserted, %d are found from key %d on, because other transactions insert rows too; "+
 			"try again, or use REPEATABLE READ", out.count, len(after.Rows), first)
 	}
 	return after, nil
+}
+
+// withoutCommitted removes the rows that another connection sees, because other transactions have inserted those. If it
+// cannot tell, it returns all rows.
+func withoutCommitted(ctx context.Context, s *Step, rows image.Image) image.Image {
+	table := s.Targets[0].Table
+	keys, err := rowread.Keys(table, rows)
+	if err != nil {
+		return rows
+	}
+	committed, err := committedRows(ctx, s, rowread.KeyColumns(table), keys)
+	if err != nil {
+		return rows
+	}
+	own, err := withoutRows(table, rows, committed)
+	if err != nil {
+		return rows
+	}
+	return own
 }

@@ -7,12 +7,13 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// maxJoinedKeys is the maximum number of primary keys per table that runJoined adds to a statement. With more rows the
-// statement runs unchanged, and its count of affected rows must show that it changed only imaged rows.
+// maxJoinedKeys is the maximum number of primary keys per table that runJoined adds to a statement's first run. With more
+// rows the statement runs unchanged, and its count of affected rows must show that it changed only imaged rows.
 const maxJoinedKeys = 1000
 
 // multiTable implements plan.MultiTable, for an UPDATE or DELETE that may change
@@ -101,7 +102,12 @@ func mergeCascades(s *Step, targets []beforeImage) (*cascade, error) {
 // and restricted is false.
 func runJoined(ctx context.Context, s *Step, targets []beforeImage) (out outcome, restricted bool, err error) {
 	hasTooManyRows := func(b beforeImage) bool { return len(b.rows.Rows) > maxJoinedKeys }
-	if slices.ContainsFunc(targets, hasTooManyRows) {
+	placeholders := len(s.Args)
+	for _, b := range targets {
+		placeholders += len(b.rows.Rows) * len(b.Table.PrimaryKey)
+	}
+	mustRestrict := s.LateRuns() > 0 && placeholders <= plan.MaxPlaceholders
+	if slices.ContainsFunc(targets, hasTooManyRows) && !mustRestrict {
 		hasCascade := func(b beforeImage) bool { return len(b.cascade.sets) > 0 || b.cascade.deletesOwnRows }
 		if slices.ContainsFunc(targets, hasCascade) {
 			// The count cannot account for the rows that foreign keys change. So the
@@ -112,6 +118,9 @@ func runJoined(ctx context.Context, s *Step, targets []beforeImage) (out outcome
 			if err != nil {
 				return out, false, err
 			}
+		}
+		if err := s.expectLateRows(ctx); err != nil {
+			return out, false, err
 		}
 		out, err = s.run(ctx)
 		return out, false, err

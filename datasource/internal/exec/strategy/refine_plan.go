@@ -40,6 +40,13 @@ func refinePlan(ctx context.Context, s *Step) error {
 		s.Plan, err = s.WithZeroKey(zeroIsKey)
 		return err
 	case plan.SelectRows:
+		if s.LateRuns() >= unrestrictedRuns && t.Statement.Conflict == 0 && t.View == nil {
+			s.Strategy = plan.SelectValues // The query's result keeps changing, so insert the rows of one run.
+			return nil
+		}
+		if err := s.expectLateRows(ctx); err != nil {
+			return err
+		}
 		rows, err := readSelectedRows(ctx, s, t)
 		if err != nil {
 			return err
@@ -166,5 +173,5 @@ func selectValues(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	s.Request.Args = s.Args
-	return s.runStrategy(ctx)
+	return runStrategy(ctx, s)
 }

@@ -28,7 +28,7 @@ import (
 //   - PipelinedImage sends that query in the same round trip as the statement.
 //
 // A late row is one that appears, or begins to match, between the before image and
-// the statement. The statement must then be rolled back and run again. A cascade
+// the statement; see late_rows.go. A cascade
 // holds the rows that foreign key actions may change.
 
 // originColumns is the number of result columns that ImageReturner.RowOrigin adds. The first is the OID of the row's
@@ -45,7 +45,7 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 	if s.ExpectsLateRows && !s.State.Restartable() && s.isConditional() {
 		// The WHERE clause has conditions besides the key, and this transaction
 		// cannot simply restart. Read the image first, because it shows whether the
-		// statement needs a savepoint for late rows.
+		// statement must be restricted.
 		s.Strategy = plan.ImageReturning
 	}
 	if s.Strategy == plan.ImageReturning {
@@ -65,6 +65,11 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 // returned row needs a before image and b lacks it.
 func recordReturned(ctx context.Context, s *Step, b beforeImage, returned image.Image) (err error) {
 	t := b.Target
+	if s.Strategy == plan.PipelinedImage {
+		if err := addLateRows(ctx, s, &b, returned); err != nil {
+			return err
+		}
+	}
 	var oldRows image.Image
 	newRows := returned
 	if s.Statement.Kind == sqlparse.Update || len(t.Cascades()) > 0 {
@@ -128,6 +133,12 @@ func (s *Step) decodeReturned(b *beforeImage, rows [][]any) (_ image.Image, err 
 // arrives in the same round trip, it is stored in b.
 func runReturningImages(ctx context.Context, s *Step, b *beforeImage) (out outcome, returned image.Image, err error) {
 	cmd := s.returningImages(b.Table)
+	if b.restricts {
+		cmd, err = s.restricted(cmd, *b)
+		if err != nil {
+			return out, returned, err
+		}
+	}
 	pipelinedStrategy := s.Strategy == plan.Returning || s.Strategy == plan.PipelinedImage
 	if pipelinedStrategy && !s.Statement.Returns {
 		out, err = runPipelined(ctx, s, b, cmd.Statement)

@@ -133,7 +133,7 @@ func (g *Segment) startRecording(ctx context.Context, s *Step) {
 }
 
 // record records one statement, given the raw rows of its before image (oldValues) and of AT's RETURNING columns
-// (extra). It must not query the database, because the later statements have already run.
+// (extra). It must not query the transaction's rows, because the later statements have already run.
 func (g *Segment) record(ctx context.Context, s *Step, oldValues, extra [][]any) error {
 	table := s.Targets[0].Table
 	if s.Strategy == plan.KeylessReturning {

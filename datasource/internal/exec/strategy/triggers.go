@@ -42,7 +42,7 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 	}
 
 	s.countsWrites = s.HidesWrites() // The user may be unable to see the table's triggers or foreign keys.
-	result, err = s.runStrategy(ctx)
+	result, err = retryOnLateRows(ctx, s, runStrategy)
 	if err != nil {
 		return result, err
 	}

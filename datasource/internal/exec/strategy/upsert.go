@@ -42,6 +42,11 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
+	if s.lockedConflicts == nil && len(existing.hits) < len(s.Conflicts) { // The statement has no guard.
+		if err := s.expectLateRows(ctx); err != nil {
+			return session.Result{}, err
+		}
+	}
 	phantoms, err := startPhantomCheck(ctx, s, existing)
 	if err != nil {
 		return session.Result{}, err
@@ -205,7 +210,7 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
-	if s.caps.ReturnsImages && someRowsNotFound && len(s.Conflicts) > 0 {
+	if s.caps.ReturnsImages && someRowsNotFound && len(s.Conflicts) > 0 && (s.maySetSavepoint() || s.Cascades()) {
 		if err := s.expectLateRows(ctx); err != nil {
 			return session.Result{}, err
 		}
@@ -220,6 +225,15 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 
+	if result.updated > 0 {
+		imaged, _, err := image.Split(b.Table, b.rows, result.returned)
+		if err == nil && len(imaged.Rows) < result.updated {
+			err = addLateRows(ctx, s, &b, result.returned)
+		}
+		if err != nil {
+			return session.Result{}, err
+		}
+	}
 	if err := b.cascade.record(ctx); err != nil {
 		return session.Result{}, err
 	}

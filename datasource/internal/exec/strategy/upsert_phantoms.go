@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -106,20 +107,13 @@ func checkUncommitted(ctx context.Context, s *Step, insertedRows image.Image) er
 	if err != nil {
 		return err
 	}
-	committed, err := committedRows(ctx, s, keys)
-	if err != nil { // Do not wrap err, because callers would mistake it for an error of the transaction's own connection.
-		return fmt.Errorf("%w: %w", rm.ErrLockConflict, journal.RowsMoved(table, "another session may have inserted some of its rows, "+
-			"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", err))
+	committed, err := committedRows(ctx, s, rowread.KeyColumns(table), keys)
+	if err != nil {
+		return errNoSecondConnection(table, err)
 	}
-
-	for _, change := range s.Journal.Changes() {
-		// Other sessions still see rows that this transaction has deleted, and these are not phantoms.
-		if len(committed.Rows) > 0 && change.Before.Table == table.FullName() {
-			committed, err = withoutRows(table, committed, change.Before)
-			if err != nil {
-				return err
-			}
-		}
+	committed, err = withoutOwnChanges(s, table, committed)
+	if err != nil {
+		return err
 	}
 	if len(committed.Rows) > 0 {
 		return journal.RowsMoved(table, "another session has inserted %d of its rows", len(committed.Rows))
@@ -127,27 +121,32 @@ func checkUncommitted(ctx context.Context, s *Step, insertedRows image.Image) er
 	return nil
 }
 
-// committedRows looks up primary keys on a side connection, outside the transaction, and returns the key columns of the
-// rows that it finds.
-func committedRows(ctx context.Context, s *Step, keys [][]any) (found image.Image, err error) {
+// errNoSecondConnection returns the error for a failure of committedRows. It does not wrap cause, because callers would
+// mistake that for an error of the transaction's own connection.
+func errNoSecondConnection(table *schema.Table, cause error) error {
+	return fmt.Errorf("%w: %w", rm.ErrLockConflict, journal.RowsMoved(table, "another session may have inserted some of its rows, "+
+		"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", cause))
+}
+
+// committedRows looks up primary keys of the statement's table on a side connection, outside the transaction.
+func committedRows(ctx context.Context, s *Step, columns []schema.Column, keys [][]any) (found image.Image, err error) {
 	d := s.dialect
 	table := s.Targets[0].Table
-	err = s.Session.Source.Side.Try(ctx, func(side dialect.Session) error {
-		ctx, cancel := context.WithTimeout(ctx, session.SideWait)
-		defer cancel()
-		reader := rowread.Reader{Dialect: d, Session: side}
-		for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
-			where, args := d.WhereKeys("", table, chunk)
-			from := table.Quoted(d.ID()) + " WHERE " + where + d.NoLimit()
-			part, err := reader.Select(ctx, table, rowread.KeyColumns(table), from, args)
-			if err != nil {
-				return err
-			}
-			found.Rows = append(found.Rows, part.Rows...)
+	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
+		where, args := d.WhereKeys("", table, chunk)
+		sideCtx, cancel := context.WithTimeout(ctx, session.SideWait)
+		values, err := s.Session.Outside().Query(sideCtx, "SELECT "+d.SelectList("", columns)+" FROM "+table.Quoted(d.ID())+" WHERE "+where+d.NoLimit(), args...)
+		cancel()
+		if err != nil {
+			return found, err
 		}
-		return nil
-	})
-	return found, err
+		part, err := s.Reader.Decode(table, columns, values, 0 /* offset */)
+		if err != nil {
+			return found, err
+		}
+		found.Rows = append(found.Rows, part.Rows...)
+	}
+	return found, nil
 }
 
 // phantomLevel returns the name of the isolation level if it allows phantoms: rows that other transactions insert after
