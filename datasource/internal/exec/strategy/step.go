@@ -5,7 +5,7 @@
 // package implements each strategy as a function that takes a [Step]. The images and the keys for the global row locks
 // go into the transaction's journal. Package exec calls this package, and handles retries and COMMIT.
 //
-// Start with [Step] and its runStrategy method, and then read runWithImages, the basic strategy for UPDATE and DELETE.
+// Start with [Step] and runStrategy, and then read runWithImages, the basic strategy for UPDATE and DELETE.
 // [Segment] runs several statements of a batch together. [Step.LockReads] and [Step.Observe] protect plain queries.
 // datasource/at/DESIGN.md describes the whole design.
 package strategy
@@ -190,14 +190,14 @@ func (s *Step) Run(ctx context.Context) (session.Result, error) {
 	s.Began = time.Now()
 	// LocksOnly work is outside of global transactions, and is never undone.
 	if !s.ChangesRows() || s.LocksOnly {
-		return s.runStrategy(ctx)
+		return retryOnLateRows(ctx, s, runStrategy)
 	}
 	return withTriggerChecks(ctx, s)
 }
 
 // runStrategy first tries to run the statement in a single round trip. Otherwise it calls the function that implements
 // s.Strategy.
-func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
+func runStrategy(ctx context.Context, s *Step) (session.Result, error) {
 	if result, err := inOneTrip(ctx, s); !errors.Is(err, errStepwise) {
 		return result, err
 	}
@@ -207,11 +207,11 @@ func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 	case plan.LockReturning, plan.LockThenSelect:
 		return lockingRead(ctx, s)
 	case plan.Images, plan.ImagesByKeys:
-		return retryOnLateRows(ctx, s, runWithImages)
+		return runWithImages(ctx, s)
 	case plan.MultiTable:
 		return multiTable(ctx, s)
 	case plan.Returning, plan.ImageReturning, plan.PipelinedImage:
-		return retryOnLateRows(ctx, s, returning)
+		return returning(ctx, s)
 	case plan.WritableCTE:
 		return writableCTE(ctx, s)
 	case plan.InsertByKeys:
@@ -231,15 +231,12 @@ func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 	case plan.Upsert:
 		return guardUpsert(ctx, s, upsert)
 	case plan.UpsertReturning:
-		if s.caps.ReturnsImages {
-			return retryOnLateRows(ctx, s, upsertReturning)
-		}
 		return guardUpsert(ctx, s, upsertReturning)
 	case plan.EvaluateKeys, plan.SelectRows, plan.AskZero:
 		if err := refinePlan(ctx, s); err != nil {
 			return session.Result{}, err
 		}
-		return s.runStrategy(ctx)
+		return runStrategy(ctx, s)
 	}
 	return session.Result{}, fmt.Errorf("the executor lacks the strategy %q", s.Strategy)
 }
