@@ -38,7 +38,6 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 	const update = "UPDATE other SET n = n + 10"
 	common := []sqlCase{
 		{"keyless table", update, []string{"CREATE TABLE other (id INT, n INT)"}, datasource.ErrNoPrimaryKey},
-		{"changed key", update + ", id = id + 1", keyed(), datasource.ErrPrimaryKeyChanged},
 	}
 	const movingUpsert = "INSERT INTO other SELECT max(id), 0 FROM other WHERE true ON CONFLICT (id) DO UPDATE SET id = excluded.id + 1, n = other.n + 10"
 	special := map[string][]sqlCase{
@@ -49,6 +48,7 @@ func TestStepsAndActionsRunAnySQL(t *testing.T) {
 		"mysql": {
 			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() " + update), datasource.ErrUnsupported},
 			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS INT DETERMINISTIC BEGIN " + update + "; RETURN 1; END"), datasource.ErrUnsupported},
+			{"changed key", update + ", id = n", keyed(), datasource.ErrPrimaryKeyChanged},
 			{"MyISAM", update, keyed("ALTER TABLE other ENGINE = MyISAM"), datasource.ErrUnsupported},
 			{"upsert", "INSERT INTO other (id, n) VALUES (FLOOR(RAND() * 1e9), 0) ON DUPLICATE KEY UPDATE id = VALUES(id), n = n + 10",
 				keyed("ALTER TABLE other ADD u INT NOT NULL DEFAULT 1 UNIQUE"), datasource.ErrPrimaryKeyChanged},
@@ -314,7 +314,7 @@ func TestRunInAStep(t *testing.T) {
 	})
 	t.Run("refuses a write that it cannot undo", func(t *testing.T) {
 		row := w.newRow(t)
-		err := w.inStep(t, w.run(statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", row))))
+		err := w.inStep(t, w.run(statement(fmt.Sprint("UPDATE account SET id = NULL WHERE id = ", row))))
 		assert.ErrorIs(t, err, datasource.ErrPrimaryKeyChanged)
 		assert.NotErrorIs(t, err, tm.ErrHeuristic)
 		assert.Equal(t, 1, w.number(t, "SELECT count(*) FROM account WHERE id = %d", row))

@@ -108,7 +108,7 @@ var (
 	// ErrRowsMoved means that other sessions changed the rows while a statement ran; the local transaction may be
 	// tried again.
 	ErrRowsMoved = at.ErrRowsMoved
-	// ErrPrimaryKeyChanged means that an UPDATE assigns a primary key column.
+	// ErrPrimaryKeyChanged means that a statement changes primary keys to values that AT cannot know.
 	ErrPrimaryKeyChanged = at.ErrPrimaryKeyChanged
 	// ErrOutcomeUnknown means that the connection broke during COMMIT; roll the global transaction back.
 	ErrOutcomeUnknown = at.ErrOutcomeUnknown

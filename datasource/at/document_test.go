@@ -42,7 +42,7 @@ var described = []struct{ text, how string }{
 	{"UPDATE product SET n = price.n FROM price WHERE price.code = product.code", "its condition"},
 	{"WITH p AS (SELECT code FROM price) UPDATE product SET n = 0 WHERE code IN (SELECT code FROM p)", "its condition, evaluated once"},
 	{"WITH p AS (DELETE FROM product WHERE n = 3 RETURNING *) INSERT INTO price (code, n) SELECT code, n FROM p", "RETURNING"},
-	{"UPDATE product SET id = id + 10", "–"},
+	{"UPDATE product SET id = id + 10", "its condition, and the computed keys"},
 	{"DELETE FROM product WHERE n > 1", "its condition"},
 	{"DELETE FROM product WHERE n > 1 RETURNING id", "RETURNING"},
 	{"DELETE FROM product USING price WHERE price.code = product.code", "its condition"},

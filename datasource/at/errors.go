@@ -20,7 +20,7 @@ var (
 	// ErrRowsMoved means that the statement changed different rows than AT had read beforehand, because another session
 	// changed them in between. The whole local transaction may be tried again.
 	ErrRowsMoved = exec.ErrRowsMoved
-	// ErrPrimaryKeyChanged means that the statement assigns a primary key column.
+	// ErrPrimaryKeyChanged means that the statement changes primary keys to values that AT cannot know.
 	ErrPrimaryKeyChanged = plan.ErrPrimaryKeyChanged
 	// ErrKeyUnknown means that the primary key of an inserted row cannot be determined.
 	ErrKeyUnknown = plan.ErrKeyUnknown

@@ -40,7 +40,7 @@ func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 	e.tc.rollback(x)
 	require.Equal(t, "1|100\n", e.dump("SELECT * FROM account"))
 	require.Zero(t, texts.Load())
-	_, err := e.db.ExecContext(ctx, "UPDATE account SET id = id + 1")
+	_, err := e.db.ExecContext(ctx, "UPDATE account SET id = RAND()")
 	require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
 	require.NotContains(t, err.Error(), "XA", "Galera has none")
 

@@ -120,7 +120,8 @@ func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 			require.NoError(t, tx.Commit())
 		}
 
-		_, err = e.db.Exec("UPDATE another SET id = id + 1")
+		e.run("INSERT INTO another (id) VALUES (1), (7)")
+		_, err = e.db.Exec("UPDATE another SET id = NULL")
 		require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
 		require.ErrorContains(t, err, "WithoutGlobalLocks")
 		e.exec(at.WithoutGlobalLocks(t.Context()), "UPDATE another SET id = id + 1")

@@ -87,10 +87,10 @@ func TestAUniqueIndexAsTheKey(t *testing.T) {
 	onEachServer(t, shortLockWaits, link, func(t *testing.T, e *env) {
 		e.requireUndone("link", "INSERT INTO link VALUES (2, 1, 3, 1), (2, 2, 4, NULL)")
 		e.requireUndone("link", "UPDATE link SET n = b")
+		e.requireUndone("link", "UPDATE link SET a = a + 10")
 		e.requireUndone("link", "DELETE FROM link WHERE b = 2")
 
 		ctx, x := e.global()
-		e.fails(ctx, at.ErrPrimaryKeyChanged, "UPDATE link SET a = a + 1")
 		e.exec(ctx, "UPDATE link SET c = 7 WHERE b = 1")
 		other, _ := e.global()
 		local := at.WithGlobalLocks(t.Context())

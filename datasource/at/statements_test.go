@@ -138,7 +138,7 @@ func TestRefusedStatementsLeaveNothing(t *testing.T) {
 			"UPDATE nokey SET v = 1":               meta.ErrNoPrimaryKey,
 			"UPDATE missing SET v = 1":             meta.ErrNoTable,
 			"DELETE FROM seen":                     meta.ErrNotATable,
-			"UPDATE stock SET id = 5 WHERE id = 1": at.ErrPrimaryKeyChanged,
+			"UPDATE stock SET id = NULL": at.ErrPrimaryKeyChanged,
 			"INSERT INTO named (v) VALUES (1)":     sqlparse.ErrUnsupported,
 			"DROP TABLE stock":                     sqlparse.ErrUnsupported,
 			"COMMIT":                               sqlparse.ErrUnsupported,

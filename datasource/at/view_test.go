@@ -62,7 +62,7 @@ func TestAViewHidesNothing(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE item (id INT PRIMARY KEY, n INT)", "CREATE VIEW items AS SELECT * FROM item", "INSERT INTO item VALUES (1, 1)",
 		"CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
 	ctx, _ := e.global()
-	_, err := e.db.ExecContext(ctx, "UPDATE items SET id = 2")
+	_, err := e.db.ExecContext(ctx, "UPDATE items SET id = random() * 9")
 	require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
 	e.run("CREATE TRIGGER other INSTEAD OF UPDATE ON items FOR EACH ROW EXECUTE FUNCTION f()")
 	_, err = e.db.ExecContext(ctx, "UPDATE items SET n = 2")

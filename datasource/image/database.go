@@ -26,6 +26,8 @@ type database interface {
 	// selectArgument returns an expression with one placeholder, which yields the
 	// argument as the column would store it.
 	selectArgument(c schema.Column) string
+	// selectComputed returns SQL that yields the value of an expression in a form that stored accepts for the column.
+	selectComputed(c schema.Column, expression string) string
 	// arg and placeholder return the argument and the SQL for writing an image value into the column. keyArg and
 	// keyPlaceholder do the same for comparing the column with an image value.
 	arg(c schema.Column, v any) any

@@ -59,6 +59,13 @@ func (m mysqlDatabase) selectArgument(c schema.Column) string {
 	return "CAST(" + m.keyPlaceholder(c, 1) + " AS CHAR)"
 }
 
+func (mysqlDatabase) selectComputed(c schema.Column, expression string) string {
+	if c.HoldsTime() { // A driver may convert a time to a time.Time in some zone.
+		return strings.Join(mysqlDate, expression)
+	}
+	return expression
+}
+
 func (mysqlDatabase) arg(c schema.Column, v any) any { return driverValue(c, v) }
 
 func (mysqlDatabase) placeholder(schema.Column, int) string { return "?" }

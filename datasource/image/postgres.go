@@ -98,6 +98,10 @@ func (postgresDatabase) selectArgument(c schema.Column) string {
 	return postgresSelect(c, "CAST($1 AS "+c.Cast+")")
 }
 
+func (postgresDatabase) selectComputed(c schema.Column, expression string) string {
+	return postgresSelect(c, "CAST("+expression+" AS "+c.Cast+")")
+}
+
 // placeholder takes its argument as text and casts it on the server, so that the driver's encoding of the column's type
 // does not matter.
 func (postgresDatabase) placeholder(c schema.Column, n int) string {

@@ -78,6 +78,11 @@ func SelectArgument(d schema.Dialect, c schema.Column) string {
 	return databases[d].selectArgument(c)
 }
 
+// SelectComputed returns SQL that yields the value of an expression in a form that Stored accepts for column c.
+func SelectComputed(d schema.Dialect, c schema.Column, expression string) string {
+	return databases[d].selectComputed(c, "("+expression+")")
+}
+
 // ErrValue means that a value does not fit the type that the table's schema gives for its column.
 var ErrValue = errors.New("the value does not fit the column's type")
 

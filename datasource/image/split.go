@@ -76,3 +76,9 @@ func differsInForm(a, b any) bool {
 	}
 	return false
 }
+
+// KeyID returns a text that is equal for two rows of a table exactly if their primary keys are. The row must have its key.
+func KeyID(t *schema.Table, row Row) string {
+	key, _ := row.Key(t)
+	return mapKey(t, key)
+}

@@ -32,6 +32,7 @@ var sqliteProjection = []string{"+", ""}
 func (sqliteDatabase) projection(schema.Column) []string                    { return sqliteProjection }
 func (s sqliteDatabase) stored(c schema.Column, v any) (any, error)         { return s.typed(c, v) }
 func (sqliteDatabase) selectArgument(schema.Column) string                  { return "?" }
+func (sqliteDatabase) selectComputed(_ schema.Column, e string) string      { return "+" + e }
 func (sqliteDatabase) arg(c schema.Column, v any) any                       { return driverValue(c, v) }
 func (sqliteDatabase) placeholder(schema.Column, int) string                { return "?" }
 func (sqliteDatabase) keyArg(c schema.Column, v any) any                    { return driverValue(c, v) }

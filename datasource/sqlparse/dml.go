@@ -241,7 +241,11 @@ func (w *walker) parseUpdate() error {
 	if err := w.parseAssignments(setEnd); err != nil {
 		return err
 	}
-	return w.parseRowClauses(clauses, otherTables)
+	if err := w.parseRowClauses(clauses, otherTables); err != nil {
+		return err
+	}
+	w.fillAssignedExprs()
+	return nil
 }
 
 // parseAssignments parses the assignments of a SET clause, which ends before token end.
@@ -297,6 +301,12 @@ func (w *walker) parseAssignedValue(end int) error {
 	value := Value{Kind: ValueExpr}
 	if len(w.st.Set) == len(w.st.SetTo)+1 { // a single column is assigned, not a list
 		value = w.classifyAssignedValue(w.st.Set[len(w.st.SetTo)], span{from, w.at})
+		if value.Kind == ValueExpr {
+			if w.assignedValues == nil {
+				w.assignedValues = map[int]span{}
+			}
+			w.assignedValues[len(w.st.SetTo)] = span{from, w.at}
+		}
 	}
 	for len(w.st.SetTo) < len(w.st.Set) {
 		w.st.SetTo = append(w.st.SetTo, value)

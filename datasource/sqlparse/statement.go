@@ -95,7 +95,8 @@ type Value struct {
 	Param int
 	// Literal is an int64, uint64, float64, string or []byte; MySQL's decimals are strings.
 	Literal any
-	// Expr is the SQL of a ValueExpr in VALUES, so that AT can evaluate it in a separate query. It may be empty.
+	// Expr is the SQL of a ValueExpr in VALUES or in the SET of an UPDATE, so that AT can evaluate it in a separate query. It
+	// may be empty. On PostgreSQL, its placeholders are numbered from $1, or in a join after those of the clauses.
 	Expr Expr
 	// From and To are the byte offsets of Expr in Statement.Text.
 	From, To int

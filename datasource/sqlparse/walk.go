@@ -31,6 +31,8 @@ type walker struct {
 	tableSpan span
 	// cteNames lists the names that the WITH clause defines.
 	cteNames []string
+	// assignedValues holds the span of each ValueExpr in Statement.SetTo that is assigned to a single column, by its index there.
+	assignedValues map[int]span
 	// mergeActions lists the actions of a MERGE, one for each WHEN clause that changes rows.
 	mergeActions []*Statement
 }

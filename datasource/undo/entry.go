@@ -89,7 +89,7 @@ const Keyless Extension = "keyless"
 const indexKey Extension = "index-key"
 
 // extensions lists the extensions that this version can undo.
-var extensions = []Extension{"", Debit, Keyless, indexKey}
+var extensions = []Extension{"", Debit, Keyless, indexKey, OldKey, NewKey, CascadedKey}
 
 func (x Extension) check() error {
 	if slices.Contains(extensions, x) {

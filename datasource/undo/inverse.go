@@ -29,15 +29,9 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 	if !known {
 		return Statement{}, fmt.Errorf("cannot restore rows in %v", d)
 	}
-	set := rowSet{dialect: d, table: t, rows: rows, keys: make([][]any, len(rows))}
-	for i, row := range rows {
-		key, err := row.Key(t)
-		if err != nil {
-			return Statement{}, err
-		}
-		for _, f := range key {
-			set.keys[i] = append(set.keys[i], f.Value)
-		}
+	set, err := newRowSet(d, t, rows, rows)
+	if err != nil {
+		return Statement{}, err
 	}
 	if kind == sqlparse.Insert {
 		where, args := image.WhereKeys(d, t, set.keys, 1 /* first placeholder */)
@@ -48,13 +42,13 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 	}
 	switch {
 	case kind == sqlparse.Delete:
-		return builders.insert(&set), nil
+		return builders.insert(set), nil
 	case kind != sqlparse.Update:
 		return Statement{}, fmt.Errorf("kind %d of table %s has no inverse", kind, t.Name)
 	case len(set.columns) == 0: // the image contains only the key
 		return Statement{}, nil
 	}
-	return builders.update(&set), nil
+	return builders.update(set), nil
 }
 
 // rowSet holds the rows that one undo statement writes.
@@ -66,6 +60,21 @@ type rowSet struct {
 	// columns lists the columns to write, and fieldIndexes holds the index of each column within a row.
 	columns      []schema.Column
 	fieldIndexes []int
+}
+
+// newRowSet returns a rowSet without columns. Each of rows is found by the key of the row at the same position in keyed.
+func newRowSet(d schema.Dialect, t *schema.Table, rows, keyed []image.Row) (*rowSet, error) {
+	set := &rowSet{dialect: d, table: t, rows: rows, keys: make([][]any, len(rows))}
+	for i, row := range keyed {
+		key, err := row.Key(t)
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range key {
+			set.keys[i] = append(set.keys[i], f.Value)
+		}
+	}
+	return set, nil
 }
 
 // chooseColumns determines the columns that the undo statement writes. It also checks that all rows have the same

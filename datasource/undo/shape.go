@@ -64,6 +64,8 @@ func (e Entry) NewCascades(t *schema.Table) []schema.Reference {
 	var assigned []string // Cascades takes nil to mean a DELETE.
 	if e.Kind == sqlparse.Update {
 		assigned = e.Assigned()
+	} else if e.Extension == OldKey {
+		assigned = e.Set
 	}
 	return slices.DeleteFunc(t.Cascades(assigned), func(key schema.Reference) bool {
 		return slices.Contains(e.Shape.Cascades, cascadeName(key))

@@ -14,7 +14,7 @@ import (
 var (
 	// ErrColumns means that a statement names columns which the table does not have.
 	ErrColumns = errors.New("the statement does not fit the table's columns")
-	// ErrPrimaryKeyChanged means that a statement assigns a primary key column.
+	// ErrPrimaryKeyChanged means that a statement changes primary keys to values that AT cannot know.
 	ErrPrimaryKeyChanged = errors.New("AT cannot follow a row whose primary key changes")
 	// ErrKeyUnknown means that the primary key of an inserted row cannot be determined.
 	ErrKeyUnknown = errors.New("the primary key of the inserted row cannot be determined")
@@ -35,14 +35,10 @@ func (in Input) checkWrite(t Target) error {
 		return err
 	}
 	for i, name := range st.Set {
-		// Assigning a constant or an argument to a key column is allowed here,
-		// because only the rows' current values show whether it changes the key. The
-		// executor checks that later. It cannot do so for an expression or an
-		// upsert.
-		v := st.SetTo[i]
-		mayChangeKey := table.IsKey(name) && !preservesKey(v)
-		if mayChangeKey && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
-			return KeyChanged(table, name)
+		if table.IsKey(name) {
+			if err := in.checkKeyAssignment(t, name, st.SetTo[i]); err != nil {
+				return err
+			}
 		}
 		if c, _ := table.Column(name); c.Identity {
 			return sqlparse.Refuse(
@@ -51,12 +47,6 @@ func (in Input) checkWrite(t Target) error {
 		}
 	}
 	return nil
-}
-
-// preservesKey reports whether an assignment of v leaves a key column as it is. That is assumed for the column's own value (id
-// = id), and for the value that an upsert tried to insert (id = VALUES(id)).
-func preservesKey(v sqlparse.Value) bool {
-	return v.Kind == sqlparse.ValueSame || v.Kind == sqlparse.ValueInserted
 }
 
 // fitsTable reports whether the table has all columns that the statement writes, and whether an INSERT without a column list
@@ -155,7 +145,7 @@ func checkCTE(t Target, merges bool) error {
 	st := t.Statement
 	for i, name := range st.Set {
 		if t.Table.IsKey(name) && !preservesKey(st.SetTo[i]) {
-			return KeyChanged(t.Table, name)
+			return KeyChanged(t.Table, name, "AT cannot find the rows of this statement beforehand")
 		}
 	}
 	if len(t.Cascades()) > 0 && (st.Kind != sqlparse.Delete || merges) {
@@ -192,11 +182,6 @@ func checkPartitionUpserts(targets []Target) error {
 // ShareRows reports whether two tables are the same, or parts of one partitioned table.
 func ShareRows(a, b *schema.Table) bool {
 	return cmp.Or(a.Root, a.FullName()) == cmp.Or(b.Root, b.FullName())
-}
-
-// KeyChanged returns an error that wraps ErrPrimaryKeyChanged, and names the table and the column.
-func KeyChanged(table *schema.Table, column string) error {
-	return fmt.Errorf("%w: table %s, column %s: delete the row and insert it anew", ErrPrimaryKeyChanged, table.Name, column)
 }
 
 func containsFold(names []string, name string) bool {

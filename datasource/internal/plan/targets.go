@@ -49,6 +49,8 @@ type Target struct {
 	// View describes the view that the statement goes through, with only the primary key columns, under their names in
 	// the view. It is nil if the statement names the table directly.
 	View *schema.Table
+	// ChangesKeys is set by the executor once the before image has shown that the statement changes primary keys.
+	ChangesKeys bool
 }
 
 // Named returns the view or table that the statement's clauses refer to.
@@ -57,12 +59,15 @@ func (t Target) Named() *schema.Table { return cmp.Or(t.View, t.Table) }
 // keyless reports whether the target has no primary key, or is used through a view that does not expose it.
 func (t Target) keyless() bool { return len(t.Named().PrimaryKey) == 0 }
 
-// Updated returns the non-key columns that the statement may change in existing
-// rows. It returns nil if the statement deletes or replaces rows, and a non-nil
+// Updated returns the columns that the statement may change in existing rows, with key columns only if
+// ChangesKeys is set. It returns nil if the statement deletes or replaces rows, and a non-nil
 // slice otherwise, even if that is empty.
 func (t Target) Updated() []string {
 	if t.Statement.Kind == sqlparse.Delete || t.Statement.Conflict == sqlparse.Replace {
 		return nil
+	}
+	if t.ChangesKeys {
+		return t.Statement.Set
 	}
 	return slices.DeleteFunc(append([]string{}, t.Statement.Set...), t.Table.IsKey)
 }

@@ -138,6 +138,8 @@ func (e *amendedEntry) amend(c *cellChange) (outlasts bool) {
 	beforeRow, afterRow, position := e.find(c.table, c.row)
 	before, after := valueIn(beforeRow, c.column), valueIn(afterRow, c.column)
 	switch {
+	case e.ChangesKey() && afterRow != nil: // The entry with the row's old key would have to change too.
+		return false
 	case beforeRow != nil && afterRow == nil: // Earlier entries describe a row that was deleted.
 		return false
 	case after == nil:

@@ -110,6 +110,8 @@ func (tx *transaction) describeRow(s *step, change string, before, after image.R
 	// A row needs a manual repair if a migration has changed column types, or may
 	// have made the record inaccurate.
 	row := rowdiff.ChangedRow{Schema: t.Schema, Table: t.Name, Change: change, Manual: len(s.retyped) > 0 || s.mismatchErr != nil}
+	// So does a change of a key, unless a DELETE and an INSERT can undo it.
+	row.Manual = row.Manual || s.Extension == undo.CascadedKey || s.ChangesKey() && len(t.References)+len(t.Triggers)+len(t.Hazards) > 0
 	for _, c := range t.Columns {
 		column := rowdiff.ChangedColumn{Name: c.Name, Before: tx.reportValue(c, before, math.MaxInt), After: tx.reportValue(c, after, math.MaxInt)}
 		recorded := column.After

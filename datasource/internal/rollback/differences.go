@@ -150,7 +150,8 @@ func (s *step) byKey(img image.Image) map[string]image.Row {
 func (tx *transaction) describeDifference(v *rowVersions, limit int) (row rowdiff.ChangedRow, differs bool) {
 	t := v.step.table
 	row = rowdiff.ChangedRow{
-		Schema: t.Schema, Table: t.Name, Change: rowdiff.Updated, Created: v.before == nil, Manual: len(v.step.retyped) > 0,
+		Schema: t.Schema, Table: t.Name, Change: rowdiff.Updated, Created: v.before == nil,
+		Manual: len(v.step.retyped) > 0 || v.step.ChangesKey(),
 	}
 	switch {
 	case v.after == nil && v.found == nil:

@@ -8,6 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
 // Steps are undone in reverse order, with one exception. A deferred constraint lets a branch write a child row before
@@ -91,5 +92,6 @@ func (tx *transaction) firstEarlyChild(ctx context.Context, s *step, parents ima
 // assignsReference reports whether the step's statement has set the columns of a foreign key. It is false for a change that
 // a foreign key's action has made, which must be undone after its parent's change.
 func (s *step) assignsReference(key schema.Reference) bool {
-	return s.Kind == sqlparse.Insert || slices.ContainsFunc(key.Columns, func(column string) bool { return slices.Contains(s.Set, column) })
+	isInsert := s.Kind == sqlparse.Insert && s.Extension != undo.CascadedKey
+	return isInsert || slices.ContainsFunc(key.Columns, func(column string) bool { return slices.Contains(s.Set, column) })
 }

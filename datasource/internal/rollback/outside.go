@@ -106,7 +106,7 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 		return false
 	}
 	if s.Kind == sqlparse.Delete && later.Kind == sqlparse.Update && len(later.table.Cascades(later.Assigned())) > 0 {
-		return true // If a cascade changes a row's key, the row is recorded under its former key only.
+		return true // A record may list a row whose key a cascade has changed under its former key only.
 	}
 	if later.table.FullName() != s.table.FullName() {
 		return false

@@ -52,11 +52,15 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 			return err
 		}
 		if n > 0 {
-			return fmt.Errorf("undo an UPDATE of table %s: %d rows of table %s refer to its new values by now, "+
-				"and would lose these references: %s", s.table.Name, n, child, waitsForReferencesAdvice)
+			return detachedChildrenError(s, n, child)
 		}
 	}
 	return nil
+}
+
+func detachedChildrenError(s *step, n int, child string) error {
+	return fmt.Errorf("undo an UPDATE of table %s: %d rows of table %s refer to its new values by now, "+
+		"and would lose these references: %s", s.table.Name, n, child, waitsForReferencesAdvice)
 }
 
 // countDetachedChildren counts the child rows that would lose their current parent row through the ON UPDATE action of key if
@@ -80,7 +84,11 @@ func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, curre
 	if len(changed.Rows) == 0 {
 		return 0, "", nil
 	}
+	return tx.countDetachedFrom(ctx, s, changed, key)
+}
 
+// countDetachedFrom does the work of countDetachedChildren, given the rows in which the undo changes a referenced column.
+func (tx *transaction) countDetachedFrom(ctx context.Context, s *step, changed image.Image, key schema.Reference) (n int, table string, err error) {
 	if !tx.java { // Java records no cascades, so its child rows may have followed their parent without an entry.
 		if err := tx.undoEarlyChildren(ctx, s, changed, key); err != nil {
 			return 0, "", err
@@ -104,7 +112,7 @@ func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, curre
 // back.
 func (tx *transaction) countAdoptedChildren(ctx context.Context, s *step, changed image.Image, key schema.Reference) (int, error) {
 	pending := tx.steps[:slices.Index(tx.steps, s)+1]
-	deleted := rowsOfSteps(pending, s.table, func(earlier *step) bool { return earlier.Kind == sqlparse.Delete })
+	deleted := rowsOfSteps(pending, s.table, func(earlier *step) bool { return earlier.Kind == sqlparse.Delete && !earlier.ChangesKey() })
 	if found, err := tx.Referenced(ctx, s.table, deleted, []schema.Reference{key}); len(found) == 0 {
 		return 0, err
 	}
@@ -176,7 +184,7 @@ func (tx *transaction) countForeignChildren(ctx context.Context, s *step, rows i
 			if own.table.FullName() != child.FullName() {
 				continue
 			}
-			aboutToBeDeleted := own.Kind == sqlparse.Insert && own.progress == started
+			aboutToBeDeleted := own.Kind == sqlparse.Insert && own.progress == started && !own.ChangesKey()
 			if s.Kind == sqlparse.Insert && !aboutToBeDeleted {
 				continue
 			}

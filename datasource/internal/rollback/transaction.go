@@ -69,6 +69,8 @@ type step struct {
 	// initial holds the step's rows as they were before the rollback wrote anything. It is nil in a trial.
 	initial  *image.Image
 	progress progress
+	// move is set only in the step that undoKeyChange builds.
+	move *move
 }
 
 // rowsOf returns the image that has all rows and columns of an entry: the before image of a DELETE, and otherwise the
@@ -203,10 +205,12 @@ func (tx *transaction) undoStepAndRetryBlocked(ctx context.Context, s *step) err
 // undoStep restores the rows of a step if they still equal its after image. Rows that violate a constraint are added to
 // tx.blocked.
 func (tx *transaction) undoStep(ctx context.Context, s *step) error {
-	if s.Extension == undo.Keyless {
+	switch {
+	case s.Extension == undo.Keyless:
 		return tx.undoKeyless(ctx, s)
-	}
-	if s.changedNothing() {
+	case s.Extension == undo.NewKey:
+		return tx.undoKeyChange(ctx, s)
+	case s.ChangesKey(), s.changedNothing(): // The other entries of a key change are undone along with its NewKey entry.
 		return nil
 	}
 
@@ -236,12 +240,14 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	if err := tx.guardReferences(ctx, s, current); err != nil {
 		return err
 	}
-
-	// Restore the rows.
-	rows := s.Before.Rows
 	if s.Kind == sqlparse.Insert {
-		rows = s.After.Rows
+		return tx.restore(ctx, s, s.After.Rows)
 	}
+	return tx.restore(ctx, s, s.Before.Rows)
+}
+
+// restore writes the inverse of a step for the given rows, and verifies the result.
+func (tx *transaction) restore(ctx context.Context, s *step, rows []image.Row) error {
 	blocked, err := tx.write(ctx, s, rows)
 	if err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
-	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
 // An inverse statement undoes a change: an INSERT for a DELETE, a DELETE for an
@@ -77,6 +76,9 @@ func (tx *transaction) splitIntoBatches(s *step, rows []image.Row) (batches [][]
 	if s.Kind == sqlparse.Update {
 		limit = maxUpdatedRows
 	}
+	if s.move != nil { // MySQL would choose a row's other values by the key that it has just assigned.
+		limit = 1
+	}
 	argsPerRow := (len(s.table.PrimaryKey) + 1) * len(rows[0]) // an UPDATE repeats the key for each value
 	limit = max(min(limit, maxArgs/argsPerRow), 1)
 
@@ -107,7 +109,7 @@ func sizeOf(rows ...image.Row) (size int) {
 // rows that violate a constraint to blocked, and adds the numbers of affected rows to count.
 func (tx *transaction) writeOrBisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
 	s := blocked.step
-	st, err := undo.Inverse(tx.Dialect.ID(), s.table, s.Kind, rows)
+	st, err := s.inverse(tx.Dialect.ID(), rows)
 	if err != nil {
 		return err
 	}
@@ -121,6 +123,7 @@ func (tx *transaction) writeOrBisect(ctx context.Context, rows []image.Row, bloc
 		return err
 	})
 	if err == nil {
+		s.noteWritten(rows)
 		return nil
 	}
 	err = fmt.Errorf("undo a change of table %s: %w", s.table.Name, err)

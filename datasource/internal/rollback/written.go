@@ -47,7 +47,7 @@ func (w *writeTracker) add(s *step) {
 	})
 	mayHaveSideEffects := cascades || len(t.Hazards) > 0 || len(t.Triggers) > 0
 	mayHaveOtherName := t.Partitioned || t.Root != "" // the rows of a partitioned table are also reachable under other names
-	if mayHaveSideEffects || mayHaveOtherName {
+	if mayHaveSideEffects || mayHaveOtherName || s.move != nil {
 		w.anyRow = true
 	}
 	if w.anyRow {

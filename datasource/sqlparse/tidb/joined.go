@@ -106,7 +106,8 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 	if err := fillJoined(src, st, n.TableRefs, n.With, "UPDATE", "UPDATE"); err != nil {
 		return err
 	}
-	for _, assignment := range n.List {
+	values := assignedExprs(src, n.List)
+	for i, assignment := range n.List {
 		column := assignment.Column
 		target := st // An unqualified column stays with the statement, because only the schema shows its table.
 		if column.Table.L != "" {
@@ -118,6 +119,7 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 		if err := mysqlSet(src, target, []*ast.Assignment{assignment}); err != nil {
 			return err
 		}
+		target.SetTo[len(target.SetTo)-1].Expr = values[i]
 	}
 	return checkJoinRepeatable(n.TableRefs, n.With, n.Where)
 }

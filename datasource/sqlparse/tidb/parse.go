@@ -231,7 +231,27 @@ func mysqlUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt
 	if err := mysqlSet(src, st, n.List); err != nil {
 		return err
 	}
+	for i, value := range assignedExprs(src, n.List) {
+		st.SetTo[i].Expr = value
+	}
 	return mysqlRows(src, st, n.Where, n.Order, n.Limit)
+}
+
+// assignedExprs returns the SQL of the value of each assignment of an UPDATE. An element is empty unless a separate query
+// would compute the same value.
+func assignedExprs(src *sqlparse.Source, list []*ast.Assignment) []sqlparse.Expr {
+	values := src.AssignedValues()
+	if len(values) != len(list) {
+		return make([]sqlparse.Expr, len(list))
+	}
+	for i, assignment := range list {
+		v := &whereVisitor{}
+		assignment.Expr.Accept(v)
+		if v.varies || v.refused != nil {
+			values[i] = sqlparse.Expr{}
+		}
+	}
+	return values
 }
 
 // mysqlSet adds the assignments of an UPDATE or of ON DUPLICATE KEY UPDATE to st.Set and st.SetTo.

@@ -16,7 +16,7 @@ import (
 
 // Recorder adds the changes of one attempt at a statement to the journal, which
 // collects a local transaction's undo entries and global lock keys. Every change
-// passes through Record, which derives both from the images: the rows before and
+// passes through it, and it derives both from the images: the rows before and
 // after the change.
 type Recorder struct {
 	// Debit says whether the statement only subtracts from counter columns (or adds
@@ -70,13 +70,48 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 		kind = sqlparse.Insert
 	}
 
-	j := r.journal
-	source := r.journal.source
-	entry, err := undo.NewEntry(source.Dialect.ID(), table, kind, before, after)
+	entry, err := undo.NewEntry(r.journal.source.Dialect.ID(), table, kind, before, after)
 	if err != nil {
 		return err
 	}
+	return r.record(table, entry, before, after)
+}
 
+// RecordKeyChange adds an UPDATE that has turned each row of before into the row of after at the same position, with another
+// primary key. It locks the old and the new keys.
+func (r *Recorder) RecordKeyChange(table *schema.Table, before, after image.Image) error {
+	if len(before.Rows) == 0 {
+		return nil
+	}
+	none := image.Image{Table: table.FullName()}
+	before.Table, after.Table = none.Table, none.Table
+	oldKeys, newKeys := undo.NewKeyChange(r.journal.source.Dialect.ID(), table, r.assignedColumns(table), before, after)
+	if err := r.record(table, oldKeys, before, none); err != nil {
+		return err
+	}
+	return r.record(table, newKeys, none, after)
+}
+
+// RecordCascadedKeys adds the rows to which a foreign key has given another primary key, and locks their new keys.
+func (r *Recorder) RecordCascadedKeys(table *schema.Table, rows image.Image) error {
+	if len(rows.Rows) == 0 {
+		return nil
+	}
+	none := image.Image{Table: table.FullName()}
+	rows.Table = none.Table
+	entry, err := undo.NewEntry(r.journal.source.Dialect.ID(), table, sqlparse.Insert, none, rows)
+	if err != nil {
+		return err
+	}
+	entry.Extension = undo.CascadedKey
+	return r.record(table, entry, none, rows)
+}
+
+// record adds an entry and its lock keys. before and after are the complete rows of the entry.
+func (r *Recorder) record(table *schema.Table, entry undo.Entry, before, after image.Image) (err error) {
+	j := r.journal
+	source := j.source
+	kind := entry.Kind
 	switch {
 	case len(table.PrimaryKey) == 0: // without a key, the undo must send whole rows
 		lockErr := j.Locks.AddKeyless(table, after, r.xid)

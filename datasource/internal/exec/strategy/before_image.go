@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -29,6 +28,8 @@ type beforeImage struct {
 	cascade *cascade
 	// restricts is true if the statement must be restricted to the keys of rows; see late_rows.go.
 	restricts bool
+	// keyChange is nil unless the statement changes the primary keys of rows.
+	keyChange *keyChange
 }
 
 // readBefore reads and locks the before image of an UPDATE or DELETE, together with the rows that foreign keys will
@@ -39,7 +40,15 @@ func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err
 	if err != nil {
 		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))
 	}
-	if err := checkBefore(ctx, s, t, b.rows); err != nil {
+	if err := checkBefore(s, t, b.rows); err != nil {
+		return b, err
+	}
+	b.keyChange, err = predictKeyChange(ctx, s, b.Target, b.rows)
+	if err == nil && b.keyChange != nil {
+		b.Target, err = prepareKeyChange(ctx, s, b.Target, b.rows)
+		t = b.Target
+	}
+	if err != nil {
 		return b, err
 	}
 	b.cascade, err = findCascade(ctx, s, t, b.rows)
@@ -49,18 +58,16 @@ func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err
 	return b, err
 }
 
-// checkBefore refuses a statement whose before image is too large to record, holds deleted rows that a rollback could
-// not insert again, or shows that a primary key would change.
-func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
+// checkBefore refuses a statement whose before image is too large to record, or holds deleted rows that a rollback could
+// not insert again.
+func checkBefore(s *Step, t plan.Target, rows image.Image) error {
 	if err := s.Journal.CheckSize(t.Table, rows); err != nil {
 		return err
 	}
 	if t.Statement.Kind == sqlparse.Delete {
-		if err := s.Session.Source.UndoLog.CheckRestorable(t.Table, rows); err != nil {
-			return err
-		}
+		return s.Session.Source.UndoLog.CheckRestorable(t.Table, rows)
 	}
-	return checkKeysUnchanged(ctx, s, t, rows)
+	return nil
 }
 
 // lockBefore reads and locks the rows of a target. It also returns the target to use in the search for cascades.
@@ -193,37 +200,4 @@ func readAfter(ctx context.Context, s *Step, table *schema.Table, rows image.Ima
 		return after, fmt.Errorf("after image of table %s: %w", table.Name, err)
 	}
 	return after, nil
-}
-
-// checkKeysUnchanged refuses an UPDATE that would change the primary key of one of the rows. It allows assigning a key
-// column its current value, because many programs write whole rows back.
-func checkKeysUnchanged(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
-	for i, name := range t.Statement.Set {
-		if len(rows.Rows) == 0 || !t.Table.IsKey(name) || t.Statement.SetTo[i].Kind == sqlparse.ValueSame {
-			continue
-		}
-		c, _ := t.Table.Column(name)
-		keepsKey := func(value any) bool {
-			stored, err := s.dialect.Stored(c, value)
-			return err == nil && !slices.ContainsFunc(rows.Rows, func(row image.Row) bool {
-				f, _ := row.Field(name)
-				return !image.Equal(f.Value, stored)
-			})
-		}
-		value := dialect.Plain(s.Given(t.Statement.SetTo[i]))
-		_, isTime := value.(time.Time)
-		if isTime || (s.caps.ReturnsImages && !keepsKey(value)) {
-			// The stored value depends on how the driver encodes the argument and on the column's type, so let the
-			// database convert it.
-			written, err := s.Session.Query(ctx, "SELECT "+image.SelectArgument(s.dialect.ID(), c), value)
-			if err != nil {
-				return fmt.Errorf("the value for the key column %s of table %s: %w", name, t.Table.Name, err)
-			}
-			value = written[0][0]
-		}
-		if !keepsKey(value) {
-			return plan.KeyChanged(t.Table, c.Name)
-		}
-	}
-	return nil
 }

@@ -20,13 +20,13 @@ import (
 // takes the rows before and after a change, and an empty image after it means a
 // delete.
 
-// record adds the changes made by foreign keys to the journal, including global locks on any new primary keys. It must
+// record adds the changes made by foreign keys to the journal, including any new primary keys. It must
 // be called after the statement has run.
 func (c *cascade) record(ctx context.Context) error {
 	if err := c.recordRows(ctx); err != nil {
 		return err
 	}
-	return c.lockNewPrimaryKeys(ctx)
+	return c.recordNewKeys(ctx)
 }
 
 // checkRollbackCascades refuses the statement if SQLite's foreign keys are on for the application's connection only. A rollback
@@ -141,9 +141,9 @@ func columnsDiffer(oldRows, newRows image.Image, columns []string) bool {
 	return false
 }
 
-// lockNewPrimaryKeys adds lock keys for the new primary keys that foreign keys have given to child rows. It finds these rows
-// by following the foreign keys again from the statement's updated rows.
-func (c *cascade) lockNewPrimaryKeys(ctx context.Context) error {
+// recordNewKeys records the child rows to which foreign keys have given new primary keys. It finds these rows by following the
+// foreign keys again from the statement's updated rows. If the statement has changed their keys, movedRows must hold them.
+func (c *cascade) recordNewKeys(ctx context.Context, movedRows ...image.Image) (err error) {
 	// Stop at the last foreign key that changes a primary key. The earlier ones may be needed to reach it.
 	edges := c.edges
 	for len(edges) > 0 && !edges[len(edges)-1].changesPrimaryKey() {
@@ -153,11 +153,18 @@ func (c *cascade) lockNewPrimaryKeys(ctx context.Context) error {
 		return nil
 	}
 
-	own := edges[0].parent // Start from the statement's rows, whose keys cannot have changed.
-	after, err := readAfter(ctx, c.step, own.table, own.rows)
-	if err != nil {
-		return err
+	own := edges[0].parent
+	var after image.Image
+	for _, rows := range movedRows {
+		after.Rows = append(after.Rows, rows.Rows...)
 	}
+	if movedRows == nil {
+		after, err = readAfter(ctx, c.step, own.table, own.rows)
+		if err != nil {
+			return err
+		}
+	}
+	c.listed.addNew(own.table.FullName(), rowSet{table: own.table, rows: after})
 	currentRows := map[string]image.Image{own.id(): after} // by rowSet.id
 	for _, e := range edges {
 		rows, err := c.followEdge(ctx, e, currentRows[e.parent.id()])
@@ -170,16 +177,20 @@ func (c *cascade) lockNewPrimaryKeys(ctx context.Context) error {
 	return nil
 }
 
-// followEdge reads the child rows that now refer to parentRows. If the foreign key changes their primary keys, it
-// also adds their lock keys to the journal.
+// followEdge reads the child rows that now refer to parentRows. If the foreign key changes their primary keys, it locks them,
+// and records those whose keys no entry has yet.
 func (c *cascade) followEdge(ctx context.Context, e foreignKeyEdge, parentRows image.Image) (image.Image, error) {
 	child := e.child.table
 	rows, err := c.step.Reader.Referring(ctx, e.parent.table, parentRows, e.key, child, image.Columns(child))
 	if err != nil {
 		return rows, err
 	}
-	if e.changesPrimaryKey() {
-		return rows, c.step.Journal.Locks.Add(child, rows)
+	if !e.changesPrimaryKey() {
+		return rows, nil
 	}
-	return rows, nil
+	if err := c.step.Journal.Locks.Add(child, rows); err != nil {
+		return rows, err
+	}
+	fresh := c.listed.addNew(child.FullName(), rowSet{table: child, rows: rows})
+	return rows, c.step.recorder.RecordCascadedKeys(child, image.Image{Rows: fresh})
 }

@@ -82,7 +82,7 @@ func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) erro
 		if w.cascade == nil {
 			continue
 		}
-		if err := w.cascade.lockNewPrimaryKeys(ctx); err != nil {
+		if err := w.cascade.recordNewKeys(ctx); err != nil {
 			return err
 		}
 	}

@@ -141,6 +141,17 @@ func recordUpdate(ctx context.Context, s *Step, b beforeImage, count int) error 
 	if count > imaged {
 		return journal.RowsMoved(b.Table, "%d rows changed, %d are in the images", count, imaged)
 	}
+	if b.keyChange != nil {
+		rows, err := readMoved(ctx, s, b)
+		if err != nil {
+			return err
+		}
+		kept := beforeImage{Target: b.Target, rows: rows.kept.before}
+		if err := checkUpdateCount(ctx, s, kept, rows.kept.after, count-len(rows.moved.after.Rows)); err != nil {
+			return err
+		}
+		return recordKeyChange(ctx, s, b, rows)
+	}
 	if err := b.cascade.record(ctx); err != nil {
 		return err
 	}

@@ -83,7 +83,7 @@ func (s *Step) Found(target int) (n int) {
 		return s.foundPerTarget[target]
 	}
 	for _, c := range s.Changes() {
-		if c.Table == s.Targets[target].Table {
+		if c.Table == s.Targets[target].Table && !c.RepeatsRows() {
 			n += max(len(c.Before.Rows), len(c.After.Rows))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -44,15 +45,17 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	if err := all.recordRows(ctx); err != nil {
 		return out.Result, err
 	}
+	for _, b := range targets {
+		if err := recordNewKeysOf(ctx, s, b); err != nil {
+			return out.Result, err
+		}
+	}
 	if !restricted {
 		if err := checkJoinedCount(ctx, s, targets, out.count); err != nil {
 			return out.Result, err
 		}
 	}
 	for _, b := range targets {
-		if err := b.cascade.lockNewPrimaryKeys(ctx); err != nil {
-			return out.Result, err
-		}
 		if s.Statement.Kind == sqlparse.Update {
 			if err := recordUnchanged(s, b); err != nil {
 				return out.Result, err
@@ -60,6 +63,22 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 		}
 	}
 	return out.Result, nil
+}
+
+// recordNewKeysOf records the rows of a target and of its cascade that have new primary keys.
+func recordNewKeysOf(ctx context.Context, s *Step, b beforeImage) error {
+	if b.keyChange == nil {
+		return b.cascade.recordNewKeys(ctx)
+	}
+	rows, err := readMoved(ctx, s, b)
+	if err != nil {
+		return err
+	}
+	rows.kept.before, rows.kept.after, err = image.Altered(b.Table, rows.kept.before, rows.kept.after) // recordUnchanged adds the rest.
+	if err != nil {
+		return err
+	}
+	return recordPairs(ctx, s, b, rows)
 }
 
 // mergeCascades combines the rows of all targets and of their cascades into one
@@ -72,18 +91,24 @@ func mergeCascades(s *Step, targets []beforeImage) (*cascade, error) {
 	for i, b := range targets {
 		isFollower := false
 		for j, other := range targets {
+			if i != j && b.keyChange != nil && other.Table.FullName() == b.Table.FullName() {
+				return nil, plan.KeyChanged(b.Table, b.Table.PrimaryKey[0], "the statement changes the table under two names")
+			}
 			for _, e := range other.cascade.edges {
 				if i == j || e.child.table.FullName() != b.Table.FullName() {
 					continue
 				}
 				isFollower = true
-				if e.changesPrimaryKey() { // No image would contain the new primary keys.
+				if e.changesPrimaryKey() || b.keyChange != nil { // No image would contain the new primary keys.
 					return nil, sqlparse.Refuse(fmt.Sprintf("an UPDATE of table %s together with table %s, by which a foreign key changes its primary key",
 						b.Table.Name, e.parent.table.Name), "change each table with a statement of its own")
 				}
 			}
 		}
 		sets := append([]rowSet{{table: b.Table, rows: b.rows}}, b.cascade.sets...)
+		if b.keyChange != nil { // recordNewKeysOf records the target's own rows.
+			sets = sets[1:]
+		}
 		if isFollower {
 			followers = append(followers, sets...)
 		} else {

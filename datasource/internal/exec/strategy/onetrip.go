@@ -1,6 +1,7 @@
 package strategy
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -256,8 +257,12 @@ func (t *oneTrip) decodeImages(ctx context.Context, answers pipeline.Answers) (o
 	if err != nil {
 		return oldRows, newRows, err
 	}
-	if err := checkBefore(ctx, t.Step, target, oldRows); err != nil {
+	if err := checkBefore(t.Step, target, oldRows); err != nil {
 		return oldRows, newRows, err
+	}
+	// The statement assigns only the key that it names, but that may change the key's spelling.
+	if change, err := predictKeyChange(ctx, t.Step, target, oldRows); err != nil || change != nil {
+		return oldRows, newRows, cmp.Or(err, errStepwise)
 	}
 	imaged := len(oldRows.Rows)
 	deletedTooFew := kind == sqlparse.Delete && count < imaged

@@ -25,7 +25,7 @@ func (s *Step) noteOrphans(ctx context.Context, table *schema.Table, cascades []
 	}
 	var deleted image.Image
 	for _, change := range s.Journal.Changes() {
-		if change.Kind == sqlparse.Delete && change.Table.FullName() == table.FullName() {
+		if change.Kind == sqlparse.Delete && !change.ChangesKey() && change.Table.FullName() == table.FullName() {
 			deleted.Rows = append(deleted.Rows, change.Before.Rows...)
 		}
 	}

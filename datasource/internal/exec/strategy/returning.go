@@ -65,6 +65,13 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 // returned row needs a before image and b lacks it.
 func recordReturned(ctx context.Context, s *Step, b beforeImage, returned image.Image) (err error) {
 	t := b.Target
+	if b.keyChange != nil {
+		rows, err := pairReturned(b, returned)
+		if err != nil {
+			return err
+		}
+		return recordKeyChange(ctx, s, b, rows)
+	}
 	if s.Strategy == plan.PipelinedImage {
 		if err := addLateRows(ctx, s, &b, returned); err != nil {
 			return err

@@ -88,6 +88,9 @@ func needsTrial(s *Step, c rollback.Change) bool {
 	}
 	unexplained := func(column string) bool { return isUnexplainedChange(s, c.Table, column) }
 	return slices.ContainsFunc(c.Table.Triggers, func(trigger schema.Trigger) bool {
+		if c.ChangesKey() { // The undo is an UPDATE, which may move the row to another partition.
+			return trigger.Update || trigger.Name == schema.Unseen || c.Table.Partitioned
+		}
 		switch c.Kind {
 		case sqlparse.Update:
 			// A trigger named schema.Unseen stands for any triggers that the user
@@ -221,6 +224,9 @@ func (s *Step) countWritesDuring(ctx context.Context, work func() error) (dialec
 // countImagedRows returns the number of rows in the statement's images, and how many of them existed before the statement.
 func countImagedRows(s *Step) (all, existing int) {
 	for _, c := range s.Changes() {
+		if c.RepeatsRows() {
+			continue
+		}
 		all += max(len(c.Before.Rows), len(c.After.Rows))
 		existing += len(c.Before.Rows)
 	}
@@ -253,7 +259,7 @@ func checkHiddenWrites(s *Step) error {
 // could be mistaken for them.
 func minWrittenRows(s *Step) (n int) {
 	for _, c := range s.Changes() {
-		if !slices.ContainsFunc(s.Targets, func(t plan.Target) bool { return t.Table.Name == c.Table.Name }) {
+		if c.RepeatsRows() || !slices.ContainsFunc(s.Targets, func(t plan.Target) bool { return t.Table.Name == c.Table.Name }) {
 			continue
 		}
 		if c.Kind == sqlparse.Update {
