@@ -14,14 +14,15 @@ func (d *Dialect) Parse(query string, mode sqlparse.Mode) (*sqlparse.Statement, 
 	return d.parser.Parse(query, mode)
 }
 
-// CheckSchema refuses a table outside of the data source's database, because global
-// locks do not cover it.
+// CheckSchema refuses a table outside of the data source's database. Its rows would need a branch of the other database's
+// resource, whose id and rollbacks only a data source of that database can provide; see datasource/at/DESIGN.md.
 func (d *Dialect) CheckSchema(schemaName, table string) error {
 	if schemaName == "" || d.isOwnDatabase(schemaName) {
 		return nil
 	}
-	return sqlparse.Refuse(fmt.Sprintf("the table %s.%s is not in the connection's database %s, and row locks cover only that database",
-		schemaName, table, d.database), "use a data source of that database")
+	return sqlparse.Refuse(fmt.Sprintf("the table %s.%s is not in the connection's database %s, and only a data source of %[1]s "+
+		"knows the resource id under which its rows are locked, and receives their rollback after a restart", schemaName, table, d.database),
+		"use a data source of that database in the same global transaction")
 }
 
 // LastStatementFunction returns an alternative to suggest for an SQL function that
