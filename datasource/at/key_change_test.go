@@ -2,6 +2,7 @@ package at_test
 
 import (
 	"database/sql"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -271,5 +272,36 @@ func TestKeyChangesOfEachType(t *testing.T) {
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump("SELECT * FROM "+table+" ORDER BY n"), c[0])
 		}
+	})
+}
+
+// A table that the user cannot see may refer to the key, and a rollback would not restore its references.
+func TestAKeyChangeBesideHiddenTables(t *testing.T) {
+	onMySQL(t, settings{}, []string{mirrors[0], mirrors[2], mirrors[5], mirrors[7], "ALTER TABLE mirror DROP INDEX name"}, func(t *testing.T, e *env) {
+		narrow := e.asUser("GRANT ALL ON undo_log TO USER", "GRANT ALL ON mirror TO USER")
+		ctx, x := narrow.global()
+		narrow.exec(ctx, "UPDATE mirror SET id = 1, name = 'x' WHERE id = 1")
+		narrow.refuses(ctx, "UPDATE mirror SET id = 7 WHERE id = 1", "SELECT on the whole database")
+		narrow.tc.rollback(x)
+		assert.Equal(t, "10|1\n20|2\n", e.dump("SELECT * FROM link ORDER BY id"))
+	})
+}
+
+func TestAKeyChangeBesideTriggers(t *testing.T) {
+	ddl := append(slices.Clone(stock), "CREATE TABLE gone (id INT)", "CREATE TRIGGER remembered AFTER DELETE ON stock FOR EACH ROW INSERT INTO gone VALUES (old.id)",
+		"CREATE TRIGGER derived BEFORE UPDATE ON stock FOR EACH ROW SET new.n = new.id * 10")
+	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
+		before := e.dump(allStock)
+		ctx, x := e.global()
+		e.exec(ctx, "UPDATE stock SET id = id + 10")
+		assert.Equal(t, "110\n", e.dump("SELECT n FROM stock WHERE id = 11"))
+		e.tc.rollback(x)
+		assert.Equal(t, before, e.dump(allStock))
+		assert.Empty(t, e.dump("SELECT * FROM gone"))
+
+		e.run("CREATE TRIGGER counted BEFORE UPDATE ON stock FOR EACH ROW SET new.note = CONCAT(old.note, '!')")
+		ctx, _ = e.global()
+		e.refuses(ctx, "UPDATE stock SET id = 7 WHERE id = 1", "counted")
+		assert.Equal(t, before, e.dump(allStock))
 	})
 }

@@ -86,7 +86,7 @@ func readMySQLHazards(ctx context.Context, conn noLimitQueryer, n tableName, t *
 		// that a statement opens. This user can evidently see triggers. Hidden
 		// cascades cannot be detected, because the tables that they open cannot be
 		// distinguished from the tables that the DELETE trigger opens.
-		return hazards, suspectHiddenKeys(ctx, conn.Queryer, g, n, t, true /* onDelete */)
+		return hazards, suspectHiddenKeys(ctx, conn.Queryer, g, n, t, true /* onDelete */, uniqueColumns(t))
 	}
 	unseen, err := detectHiddenEffects(ctx, conn.Queryer, g, n, t)
 	return append(hazards, unseen...), err

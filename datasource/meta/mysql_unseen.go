@@ -34,12 +34,13 @@ func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableNam
 	if g.mariaDB && !counter.uncounted {
 		return hazards, counter.suspectHiddenUpdates(ctx, g, n, t)
 	}
-	return hazards, suspectHiddenKeys(ctx, conn, g, n, t, true /* onDelete */)
+	return hazards, suspectHiddenKeys(ctx, conn, g, n, t, true /* onDelete */, uniqueColumns(t))
 }
 
-// suspectHiddenKeys adds to t.Leftovers the statements that a foreign key of a hidden table could extend to its own rows: an
-// UPDATE of a unique column and, if onDelete is set, a DELETE. It adds nothing if the user sees all tables of the database.
-func suspectHiddenKeys(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table, onDelete bool) error {
+// suspectHiddenKeys adds to t.Leftovers the statements that a foreign key of a hidden table could extend to its own rows: a change
+// of the primary key, an UPDATE of one of columns and, if onDelete is set, a DELETE. It adds nothing if the user sees all tables
+// of the database.
+func suspectHiddenKeys(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table, onDelete bool, columns []string) error {
 	if n.readOnly || len(t.PrimaryKey) == 0 { // AT neither updates nor deletes the rows of a table without a key.
 		return nil
 	}
@@ -47,21 +48,22 @@ func suspectHiddenKeys(ctx context.Context, conn Queryer, g grants, n tableName,
 		return err
 	}
 	h := schema.Hazard{
-		Delete: onDelete, Trigger: schema.Unseen,
+		Delete: onDelete, KeyChange: true, Trigger: schema.Unseen,
 		Reason: "this user cannot see all tables of the database, so their foreign keys may delete or change rows that are not in the images",
 		Remedy: "grant this user SELECT on the whole database; " +
 			"if no hidden table refers to this table, add " + t.Name + ".* to Config.TrustedTriggers",
 	}
 	t.Leftovers = append(t.Leftovers, h)
-	h.Delete = false
+	h.Delete, h.KeyChange = false, false
 	h.Update = true
-	for _, h.Column = range uniqueColumns(t) {
+	for _, h.Column = range columns {
 		t.Leftovers = append(t.Leftovers, h)
 	}
 	return nil
 }
 
-// uniqueColumns returns the columns of a table's unique indexes, except those of its primary key, which AT never updates.
+// uniqueColumns returns the columns of a table's unique indexes, except those of its primary key, which programs often assign
+// without changing them.
 func uniqueColumns(t *schema.Table) (names []string) {
 	for _, key := range t.Unique {
 		for _, c := range key.Columns {
@@ -84,19 +86,24 @@ func seesAllTables(ctx context.Context, conn Queryer, g grants, n tableName) (bo
 	return sqlerr.NoTable(err), ignoreRefusal(err)
 }
 
-// suspectHiddenUpdates calls suspectHiddenKeys on MariaDB if an UPDATE opens other tables, although no visible foreign key acts
-// on updates.
+// suspectHiddenUpdates calls suspectHiddenKeys on MariaDB. It suspects the unique columns only if an UPDATE opens other tables,
+// although no visible foreign key acts on updates.
 func (oc *openCounter) suspectHiddenUpdates(ctx context.Context, g grants, n tableName, t *schema.Table) error {
-	columns := uniqueColumns(t)
-	if len(columns) == 0 || g.seesAllTables() || len(t.Cascades(columns)) > 0 {
+	if g.seesAllTables() {
 		return nil
 	}
-	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	opened := oc.countOpenedTables(ctx, "SELECT 1 FROM "+table, "UPDATE "+table+" SET "+schema.MySQL.Quote(columns[0])+" = NULL")
-	if oc.err != nil || opened[1] <= opened[0] {
-		return oc.err
+	var suspected []string
+	if columns := uniqueColumns(t); len(columns) > 0 && len(t.Cascades(columns)) == 0 {
+		table := schema.MySQL.QuoteTable(n.schema, n.table)
+		opened := oc.countOpenedTables(ctx, "SELECT 1 FROM "+table, "UPDATE "+table+" SET "+schema.MySQL.Quote(columns[0])+" = NULL")
+		if oc.err != nil {
+			return oc.err
+		}
+		if opened[1] > opened[0] {
+			suspected = columns
+		}
 	}
-	return suspectHiddenKeys(ctx, oc.conn, g, n, t, false /* onDelete */)
+	return suspectHiddenKeys(ctx, oc.conn, g, n, t, false /* onDelete */, suspected)
 }
 
 func (g grants) seesAllTables() bool {

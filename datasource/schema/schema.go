@@ -224,6 +224,8 @@ type Constraint struct {
 type Hazard struct {
 	// Insert, Update and Delete are set for the kinds of statement that are affected.
 	Insert, Update, Delete bool
+	// KeyChange is set if an UPDATE is affected when it gives a row another primary key.
+	KeyChange bool
 	// Column, if not empty, limits Update to statements that assign this column.
 	Column string
 	// Default limits Insert and Update to statements that use the default value of Column.

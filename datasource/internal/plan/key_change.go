@@ -38,12 +38,12 @@ func (in Input) ReturnsNewKey(t Target) bool {
 	return in.Dialect.Capabilities().ReturnsImages && t.View == nil && in.Statement.Joined == nil
 }
 
-// CheckKeyChange refuses a change of primary keys that may move rows between partitions, if AT could not undo the DELETE and
-// the INSERT with which the server does that.
+// CheckKeyChange refuses a change of primary keys whose effects AT could not undo. Call it once ChangesKeys is set.
 func (t Target) CheckKeyChange() error {
-	if !t.Table.Partitioned {
-		return nil
+	if err := t.CheckLeftovers(); err != nil || !t.Table.Partitioned {
+		return err
 	}
+	// The server moves a row to another partition with a DELETE and an INSERT.
 	if len(t.Table.Cascades(nil)) > 0 {
 		return sqlparse.Refuse("table "+t.Table.Name+": a change of the key may move a row to another partition, and set off ON DELETE actions",
 			"delete the row and insert it anew")

@@ -98,7 +98,7 @@ func (t Target) meetsHazard(h schema.Hazard) bool {
 	if h.Default {
 		return t.usesDefault(h.Column)
 	}
-	if h.Insert && st.Kind == sqlparse.Insert {
+	if h.Insert && st.Kind == sqlparse.Insert || h.KeyChange && t.ChangesKeys {
 		return true
 	}
 	if h.Delete && t.Updated() == nil { // the statement deletes or replaces rows

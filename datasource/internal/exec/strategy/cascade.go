@@ -196,6 +196,8 @@ func (s *Step) lookupUndoableChild(ctx context.Context, key schema.Reference, ch
 		return nil, err
 	}
 	target := plan.Target{Table: table, Statement: change}
+	statementChangesKeys := slices.ContainsFunc(s.Targets, func(t plan.Target) bool { return t.ChangesKeys })
+	target.ChangesKeys = statementChangesKeys && slices.ContainsFunc(change.Set, table.IsKey)
 	if err := target.CheckLeftovers(); err != nil && !s.LocksOnly {
 		return table, err
 	}
