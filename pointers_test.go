@@ -40,13 +40,13 @@ func TestErrorsOfStatementsPointToTheirEntries(t *testing.T) {
 		}
 		require.NoError(t, exec(local, "CREATE TABLE stock (id INT PRIMARY KEY, n INT)"))
 		require.NoError(t, exec(local, "CREATE TABLE notes (n INT)"))
-		require.NoError(t, exec(local, "INSERT INTO stock VALUES (1, 10)"))
+		require.NoError(t, exec(local, "INSERT INTO stock VALUES (1, 10), (7, 70)"))
 		const take = "UPDATE stock SET n = n - 1 WHERE id = 1"
 
 		assertPointer(t, exec(t.Context(), take), "datasourceerrlocalwrite")
 		assertPointer(t, run("DROP TABLE notes"), "datasourceerrunsupported")
 		assertPointer(t, run("UPDATE notes SET n = 1"), "datasourceerrnoprimarykey")
-		assertPointer(t, run("UPDATE stock SET id = 2 WHERE id = 1"), "datasourceerrprimarykeychanged")
+		assertPointer(t, run("UPDATE stock SET id = NULL"), "datasourceerrprimarykeychanged")
 
 		var ended context.Context
 		require.NoError(t, q.Run(t.Context(), "holder", func(ctx context.Context) error {

@@ -280,7 +280,6 @@ func TestPostgresHazardsAreRefused(t *testing.T) {
 		"DELETE FROM audited":                         "trigger watch",
 		"DELETE FROM odd":                             "type money",
 		"UPDATE odd SET price = '1'":                  "type money",
-		"UPDATE audited SET id = 3":                   "primary key changes",
 		"WITH c AS (SELECT 1) DELETE FROM audited":    "trigger watch",
 		"INSERT INTO audited VALUES (2, 2) RETURNING": "expression is missing",
 	} {

@@ -39,7 +39,7 @@ func TestXAIsAdvisedWhereItHelps(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, _ := e.global()
 		for statement, helps := range map[string]bool{
-			"UPDATE stock SET id = 5 WHERE id = 1": e.dialect != schema.SQLite, "DROP TABLE stock": e.dialect == schema.PostgreSQL, "COMMIT": false,
+			"UPDATE stock SET id = NULL": e.dialect != schema.SQLite, "DROP TABLE stock": e.dialect == schema.PostgreSQL, "COMMIT": false,
 		} {
 			_, err := e.db.ExecContext(ctx, statement)
 			require.Error(t, err)

@@ -135,14 +135,14 @@ func TestRefusedStatementsLeaveNothing(t *testing.T) {
 		"CREATE TABLE named (k VARCHAR(20) NOT NULL PRIMARY KEY, v INTEGER)")
 	onEachDatabase(t, settings{}, ddl, func(t *testing.T, e *env) {
 		for statement, want := range map[string]error{
-			"UPDATE nokey SET v = 1":               meta.ErrNoPrimaryKey,
-			"UPDATE missing SET v = 1":             meta.ErrNoTable,
-			"DELETE FROM seen":                     meta.ErrNotATable,
-			"UPDATE stock SET id = NULL": at.ErrPrimaryKeyChanged,
-			"INSERT INTO named (v) VALUES (1)":     sqlparse.ErrUnsupported,
-			"DROP TABLE stock":                     sqlparse.ErrUnsupported,
-			"COMMIT":                               sqlparse.ErrUnsupported,
-			"UPDATE stock SET":                     sqlparse.ErrSyntax,
+			"UPDATE nokey SET v = 1":           meta.ErrNoPrimaryKey,
+			"UPDATE missing SET v = 1":         meta.ErrNoTable,
+			"DELETE FROM seen":                 meta.ErrNotATable,
+			"UPDATE stock SET id = NULL":       at.ErrPrimaryKeyChanged,
+			"INSERT INTO named (v) VALUES (1)": sqlparse.ErrUnsupported,
+			"DROP TABLE stock":                 sqlparse.ErrUnsupported,
+			"COMMIT":                           sqlparse.ErrUnsupported,
+			"UPDATE stock SET":                 sqlparse.ErrSyntax,
 		} {
 			if e.dialect == schema.PostgreSQL && protectedByReturning[statement] {
 				continue

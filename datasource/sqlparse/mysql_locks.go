@@ -21,7 +21,7 @@ func WithLockedTablesNamed(mode Mode, query string) string {
 	copiedTo := 0
 	for i := range s.tokens {
 		lock, end := s.lockAt(i)
-		if end == i || s.word(i+2, "OF") {
+		if end == i || s.word(i+2, "OF") || s.tokens[i].start < copiedTo {
 			continue
 		}
 		var from fromItems
