@@ -109,18 +109,24 @@ func (s Set) HasShared() bool { return s.sharedBytes > 0 || s.groups != "" }
 // Rows iterates over all rows, regardless of their lock modes.
 func (s Set) Rows() iter.Seq[Row] {
 	return func(yield func(Row) bool) {
-		for tableRows := range strings.SplitSeq(s.text, ";") {
-			table, keys, ok := strings.Cut(tableRows, ":")
-			if !ok {
-				continue
-			}
-			for key := range strings.SplitSeq(keys, ",") {
-				if !yield(Row{table, key}) {
-					return
-				}
+		s.ContainsFunc(func(row Row) bool { return !yield(row) })
+	}
+}
+
+// ContainsFunc reports whether match returns true for any row. It does not allocate.
+func (s Set) ContainsFunc(match func(Row) bool) bool {
+	for tableRows := range strings.SplitSeq(s.text, ";") {
+		table, keys, ok := strings.Cut(tableRows, ":")
+		if !ok {
+			continue
+		}
+		for key := range strings.SplitSeq(keys, ",") {
+			if match(Row{table, key}) {
+				return true
 			}
 		}
 	}
+	return false
 }
 
 // Members returns the rows as a map, for membership tests.
