@@ -122,9 +122,9 @@ func (d *deployment) prepareDatabase() {
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), pool, dialect))
 	d.db, err = openGORM(d.config.Driver, pool)
 	require.NoError(t, err)
-	require.NoError(t, Seed(d.db, cmp.Or(d.workload.pastOrders, userCount)))
+	require.NoError(t, Seed(d.db, cmp.Or(d.workload.pastOrders, userCount), d.workload.jobs))
 	// Without statistics, query plans would change in the middle of a run.
-	require.NoError(t, d.db.Exec(analyze+"users, categories, products, orders, settings").Error)
+	require.NoError(t, d.db.Exec(analyze+"users, categories, products, orders, settings, jobs").Error)
 }
 
 func launchReplica(t testing.TB, program string, cfg Config) *child.Process {

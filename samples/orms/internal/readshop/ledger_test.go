@@ -2,6 +2,7 @@ package readshop
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -23,10 +24,11 @@ type ledger struct {
 	oddStocks  int
 	sold       map[uint]int // product ID -> quantity
 	taxRaises  int
+	jobsDone   map[uint]int // job ID -> how often it was done
 }
 
 func newLedger(canRollBack bool) *ledger {
-	return &ledger{canRollBack: canRollBack, readsOf: map[int]int{}, sold: map[uint]int{}}
+	return &ledger{canRollBack: canRollBack, readsOf: map[int]int{}, sold: map[uint]int{}, jobsDone: map[uint]int{}}
 }
 
 func (l *ledger) record(c checkout, calls []string, err error) {
@@ -41,6 +43,8 @@ func (l *ledger) record(c checkout, calls []string, err error) {
 		switch {
 		case call == "raise-tax":
 			l.taxRaises++
+		case call == "claim-job":
+			l.jobsDone[c.Job.ID]++
 		case strings.HasPrefix(call, "buy"):
 			for _, id := range c.Cart {
 				l.sold[id] += c.Quantity
@@ -50,7 +54,7 @@ func (l *ledger) record(c checkout, calls []string, err error) {
 }
 
 func (l *ledger) recordReads(c checkout) {
-	writers := []int{c.Tax.SavedBy}
+	writers := []int{c.Tax.SavedBy, c.Job.SavedBy}
 	for _, product := range slices.Concat(c.Products, c.Displayed) {
 		writers = append(writers, product.SavedBy)
 		if l.canRollBack && product.SavedBy == 0 && product.Stock%paidQuantity != 0 {
@@ -85,16 +89,25 @@ func (d *deployment) dirtyValues() int {
 	return count
 }
 
-// lostUpdates compares the final stock and tax setting with the sum of the committed requests, and returns the
-// difference as a number of updates.
+// lostUpdates compares the final stock, tax setting and jobs with the sum of the committed requests, and returns the
+// difference as a number of updates. A job counts if it was done twice, or if its state is wrong.
 func (d *deployment) lostUpdates() int {
 	d.settle()
 	var final checkout
 	require.NoError(d.t, loadTax(d.db, &final))
 	require.NoError(d.t, d.db.Find(&final.Products).Error)
+	var doneJobs []uint
+	require.NoError(d.t, d.db.Model(&Job{}).Where("state = 'done'").Pluck("id", &doneJobs).Error)
 	d.ledger.mu.Lock()
 	defer d.ledger.mu.Unlock()
 	count := distance(final.Tax.Value, d.ledger.taxRaises)
+	surplus := maps.Clone(d.ledger.jobsDone)
+	for _, id := range doneJobs {
+		surplus[id]--
+	}
+	for _, times := range surplus {
+		count += distance(times, 0)
+	}
 	for _, product := range final.Products {
 		units := distance(product.Stock, initialStock-d.ledger.sold[product.ID])
 		count += (units + paidQuantity - 1) / paidQuantity
@@ -110,7 +123,7 @@ func TestDetectorsFireWithoutCommittedReads(t *testing.T) {
 	coordinator := testenv.Qiao(t).Address()
 	for _, db := range []database{mariaDB, postgreSQL} {
 		t.Run(db.name, func(t *testing.T) {
-			d := deploy(t, coordinator, db, mode{uncheckedReads: true}, workload{})
+			d := deploy(t, coordinator, db, mode{uncheckedReads: true}, workload{jobs: 2})
 			request := func(quantity int) checkout {
 				return checkout{Number: int(d.numbers.Add(1)), UserID: 1, Cart: []uint{1}, Quantity: quantity}
 			}
@@ -131,6 +144,14 @@ func TestDetectorsFireWithoutCommittedReads(t *testing.T) {
 
 			require.NoError(t, d.db.Model(&Product{}).Where("id = 1").Update("stock", initialStock).Error)
 			require.Equal(t, 2, d.lostUpdates(), "the only sale was overwritten too")
+
+			job := []string{"claim-job", pay}
+			require.ErrorIs(t, d.place(request(declinedQuantity), job, second("claim-job")), errDeclined)
+			require.Equal(t, 2, d.lostUpdates(), "the declined job is new again, and the other one is done")
+			require.NoError(t, d.db.Model(&Job{}).Where("id = 2").Update("state", "new").Error)
+			second("claim-job")()
+			second("claim-job")()
+			require.Equal(t, 3, d.lostUpdates(), "job 2 was done twice")
 		})
 	}
 }

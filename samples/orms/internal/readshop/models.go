@@ -84,9 +84,16 @@ type Claim struct {
 	Coupon int `gorm:"uniqueIndex"`
 }
 
+// Job is an entry in a queue of work.
+type Job struct {
+	ID      uint   `gorm:"index:by_state,priority:2"`
+	State   string `gorm:"size:10;index:by_state,priority:1"` // "new" or "done"
+	SavedBy int
+}
+
 // Seed creates the tables and fills them. The past orders are spread evenly over the users.
-func Seed(db *gorm.DB, pastOrders int) error {
-	err := db.AutoMigrate(&User{}, &Category{}, &Product{}, &Order{}, &OrderItem{}, &Setting{}, &Preorder{}, &Claim{})
+func Seed(db *gorm.DB, pastOrders, jobs int) error {
+	err := db.AutoMigrate(&User{}, &Category{}, &Product{}, &Order{}, &OrderItem{}, &Setting{}, &Preorder{}, &Claim{}, &Job{})
 	if err != nil {
 		return err
 	}
@@ -98,6 +105,7 @@ func Seed(db *gorm.DB, pastOrders int) error {
 			return Product{Name: fmt.Sprint("product ", i), CategoryID: uint(i%categoryCount + 1), SalesRank: i, Price: 100 + i, Stock: initialStock}
 		}),
 		insert(db, claimCount, func(i int) Claim { return Claim{Coupon: i} }),
+		insert(db, jobs, func(int) Job { return Job{State: "new"} }),
 		insert(db, pastOrders, func(i int) Order { return Order{UserID: uint(i%userCount + 1), Total: 100} }),
 	)
 }

@@ -15,6 +15,9 @@ import (
 // a busy machine can keep the next buyer waiting beyond the default LockWait.
 const maxPastOrders = 3000
 
+// maxJobs shortens the queue, which takes a while to fill.
+const maxJobs = 200
+
 // The default settings must protect each workload, without making its orders fail or run one at a time.
 func TestEachWorkloadIsProtected(t *testing.T) {
 	testenv.Integration(t)
@@ -25,6 +28,7 @@ func TestEachWorkloadIsProtected(t *testing.T) {
 			t.Run("payments-overlap", func(t *testing.T) { checkPaymentsOverlap(t, deploy(t, coordinator, db, mode{}, workload{})) })
 			for _, w := range workloads {
 				w.pastOrders = min(w.pastOrders, maxPastOrders)
+				w.jobs = min(w.jobs, maxJobs)
 				t.Run(w.name, func(t *testing.T) { checkWorkload(t, deploy(t, coordinator, db, mode{}, w)) })
 			}
 		})

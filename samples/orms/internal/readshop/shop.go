@@ -1,9 +1,11 @@
 package readshop
 
 import (
+	"database/sql"
 	"errors"
 
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 )
 
 // checkout is the state of one request. Each endpoint receives it and returns it with the rows that it has read.
@@ -18,6 +20,7 @@ type checkout struct {
 	User      User      `json:",omitzero"`
 	Tax       Setting   `json:",omitzero"`
 	Claim     Claim     `json:",omitzero"`
+	Job       Job       `json:",omitzero"` // as it was before the claim
 	Products  []Product // in the cart
 	Displayed []Product
 	History   []Order
@@ -40,6 +43,7 @@ var endpoints = map[string]step{
 	"raise-tax":    raiseTax,
 	"preorder":     transaction(preorder),
 	"claim":        transaction(claimCoupon),
+	"claim-job":    claimJob,
 	"count-orders": countOrders,
 	"list-orders":  listOrders,
 }
@@ -164,6 +168,18 @@ func claimCoupon(db *gorm.DB, c *checkout) error {
 		return db.Where("coupon = ?", c.Coupon).First(&c.Claim).Error
 	}
 	return err
+}
+
+// claimJob takes the oldest job that no other worker has. READ COMMITTED keeps InnoDB from locking gaps, over which workers would
+// deadlock.
+func claimJob(db *gorm.DB, c *checkout) error {
+	return db.Transaction(func(tx *gorm.DB) error {
+		skipLocked := clause.Locking{Strength: clause.LockingStrengthUpdate, Options: clause.LockingOptionsSkipLocked}
+		if err := tx.Clauses(skipLocked).Where("state = 'new'").First(&c.Job).Error; err != nil {
+			return err
+		}
+		return tx.Model(&Job{}).Where("id = ?", c.Job.ID).Updates(Job{State: "done", SavedBy: c.Number}).Error
+	}, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 }
 
 func countOrders(db *gorm.DB, _ *checkout) error {

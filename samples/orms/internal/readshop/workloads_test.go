@@ -23,6 +23,7 @@ type workload struct {
 	ownUser    bool     // concurrent orders never have the same user
 	hotCounter bool     // every order buys only the first product, whose stock is a counter
 	pastOrders int      // default: one for each user
+	jobs       int      // the length of the queue; an order fails if it is empty
 }
 
 func (w workload) String() string { return w.name }
@@ -39,6 +40,7 @@ var workloads = []workload{
 	{name: "hot-counter", calls: shopCalls, hotCounter: true},
 	{name: "insert-list", calls: []string{"preorder", pay}, ownUser: true},
 	{name: "duplicate-read", calls: []string{"claim", pay}},
+	{name: "queue", calls: []string{"claim-job", pay}, jobs: 50_000},
 	{name: "count", calls: []string{"browse", "buy", "count-orders", pay}, pastOrders: 30_000},
 	{name: "long-list", calls: []string{"browse", "buy", "list-orders", pay}, pastOrders: 30_000},
 }
