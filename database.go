@@ -32,7 +32,7 @@ import (
 //
 // These fields apply only to AT:
 //
-//   - MaxConns limits the connections that run your statements. Use it instead of SetMaxOpenConns. Default: no limit.
+//   - MaxConns limits the connections that run your statements. It works like SetMaxOpenConns. Default: no limit.
 //   - LockWait is how long a statement waits for a row that another global transaction has locked. Default 3 s.
 //   - Counters lists columns that transactions only add to or subtract from, as in "stock.n". Transactions that
 //     subtract from such a column do not wait for each other. See docs/counters.md.
@@ -40,14 +40,6 @@ import (
 //
 // [datasource.Config] describes every field.
 type DBConfig = datasource.Config
-
-// database is a pool that an App has opened.
-type database struct {
-	// pool is a weak pointer, so that the pool can be freed if the application closes it. An open pool is kept alive by
-	// its own goroutine.
-	pool weak.Pointer[sql.DB]
-	mode datasource.Mode
-}
 
 // dialectOf returns the dialect of a data source of the App's client, such as a result of OpenDB or a native pgx pool.
 func (a *App) dialectOf(ctx context.Context, db *sql.DB) (ownsql.Dialect, error) {
@@ -85,8 +77,7 @@ var errForeignDatabase = errors.New("this App has not opened the database: use i
 // Qiao saves the previous values of changed rows in the table undo_log. OpenDB creates that table if it is missing. If
 // the database user may not create tables, run "qiao undo-table" as another user first.
 //
-// To limit the connections, set [DBConfig].MaxConns instead of calling SetMaxOpenConns, under which statements that wait
-// for a row can use up the pool. Leave it to [App.Close] to close the database.
+// Leave it to [App.Close] to close the database.
 func (a *App) OpenDB(ctx context.Context, driver, dsn string) (*sql.DB, error) {
 	return a.OpenDBWith(ctx, DBConfig{Driver: driver, DSN: dsn})
 }
@@ -116,8 +107,8 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	if a.closed {
 		return nil, errors.Join(client.ErrClosed, db.Close())
 	}
-	a.databases = slices.DeleteFunc(a.databases, func(d database) bool { return d.pool.Value() == nil })
-	a.databases = append(a.databases, database{pool: weak.Make(db), mode: cfg.Mode})
+	a.databases = slices.DeleteFunc(a.databases, func(d weak.Pointer[sql.DB]) bool { return d.Value() == nil })
+	a.databases = append(a.databases, weak.Make(db))
 	return db, nil
 }
 

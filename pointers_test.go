@@ -94,7 +94,6 @@ func TestWarningsPointToTheirEntries(t *testing.T) {
 	dsn := testenv.SQLite(t)
 	q, log := connectWithLog(t)
 	db := openOrders(t, q, "sqlite", dsn)
-	db.SetMaxOpenConns(10)
 	withoutMiddleware := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer withoutMiddleware.Close()
 	web := &http.Client{Transport: q.Transport(withoutMiddleware.Client().Transport)}
@@ -115,7 +114,7 @@ func TestWarningsPointToTheirEntries(t *testing.T) {
 	require.Error(t, q.Run(t.Context(), "order", func(ctx context.Context) error { return send(ctx, "POST") }))
 
 	for _, anchor := range []string{
-		"datasourceerrlocalwrite", "setmaxopenconns", "nothing-took-part", "request-without-context", "unverified-call", "missing-receipt",
+		"datasourceerrlocalwrite", "nothing-took-part", "request-without-context", "unverified-call", "missing-receipt",
 	} {
 		assert.Equal(t, 1, strings.Count(log.String(), " (see docs/errors.md#"+anchor+`)"`), "%s in %s", anchor, log)
 	}

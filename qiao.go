@@ -3,16 +3,19 @@ package qiao
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"log/slog"
 	"net/http"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/host"
+	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -28,13 +31,13 @@ type App struct {
 	// undoTableSlots is a semaphore for the connections that create undo tables.
 	undoTableSlots chan struct{}
 
-	// poolCheck runs checkPoolLimits at the first transaction.
-	poolCheck    sync.Once
 	warnedRoutes sync.Map // warnedRoutes is the set of routes for which warnOfLostContext has logged.
 
-	mu        sync.Mutex
-	closed    bool
-	databases []database
+	mu     sync.Mutex
+	closed bool
+	// databases holds weak pointers, so that a pool can be freed if the application closes it. An open pool is kept alive by
+	// its own goroutine.
+	databases []weak.Pointer[sql.DB]
 	routes    hazard.Routes
 }
 
@@ -112,9 +115,9 @@ func (a *App) Middleware(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// enterTransaction lets App.Transport warn about requests that the handler
+		// txstack.Run lets App.Transport warn about requests that the handler
 		// sends without this context.
-		enterTransaction(r.Context(), a, func() { next.ServeHTTP(w, r) })
+		txstack.Run(func() { next.ServeHTTP(w, r) })
 	}), qiaohttp.Config{})
 }
 
@@ -134,7 +137,7 @@ func (a *App) Close(ctx context.Context) error {
 	defer a.mu.Unlock()
 	a.closed = true
 	for _, d := range a.databases {
-		if db := d.pool.Value(); db != nil {
+		if db := d.Value(); db != nil {
 			err = errors.Join(err, db.Close())
 		}
 	}

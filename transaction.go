@@ -3,6 +3,7 @@ package qiao
 import (
 	"context"
 
+	"github.com/qiao-tx/qiao/internal/txstack"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -65,9 +66,9 @@ func (a *App) Run(ctx context.Context, name string, fn func(ctx context.Context)
 // RunWith is like [App.Run], with further settings.
 func (a *App) RunWith(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	return a.client.TM().Run(ctx, opts, func(ctx context.Context) (err error) {
-		// enterTransaction calls fn, and lets App.Transport warn about requests that
+		// txstack.Run calls fn, and lets App.Transport warn about requests that
 		// fn sends without this context.
-		enterTransaction(ctx, a, func() { err = fn(ctx) })
+		txstack.Run(func() { err = fn(ctx) })
 		return err
 	})
 }

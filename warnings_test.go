@@ -58,19 +58,6 @@ func TestARequestWithoutTheContextIsLogged(t *testing.T) {
 	require.Contains(t, log.String(), "/points")
 }
 
-func TestSetMaxOpenConnsIsLoggedOnce(t *testing.T) {
-	limited := testenv.SQLite(t)
-	unlimited := testenv.SQLite(t)
-	q, log := connectWithLog(t)
-	openOrders(t, q, "sqlite", limited).SetMaxOpenConns(10)
-	openOrders(t, q, "sqlite", unlimited)
-	for range 2 {
-		require.NoError(t, q.Run(t.Context(), "order", func(context.Context) error { return nil }))
-	}
-	require.Equal(t, 1, strings.Count(log.String(), "DBConfig.MaxConns"), log.String())
-	require.Contains(t, log.String(), "nothing took part", "the check must not count as a use of the transaction")
-}
-
 // Handlers often turn an error into a bare status 500, which would hide the refusal. So Qiao also logs it.
 func TestARefusedWriteIsLoggedOnce(t *testing.T) {
 	dsn := testenv.SQLite(t)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -93,26 +92,6 @@ func TestAConflictWithTheTransactionItself(t *testing.T) {
 	})
 	require.ErrorContains(t, err, "pass the context of its function to every statement")
 	assert.NotErrorIs(t, err, tm.ErrLockConflict)
-}
-
-// A statement keeps its connection while it waits for a row. If waiting statements use all connections of the pool, the
-// transaction that holds the row cannot continue. The error then mentions SetMaxOpenConns.
-func TestAllConnectionsWaitForARow(t *testing.T) {
-	c, db := openHatStock(t, datasource.Config{LockWait: 50 * time.Millisecond})
-	take := func(ctx context.Context) error {
-		_, err := db.ExecContext(ctx, "UPDATE stock SET n = n - 1")
-		return err
-	}
-	for most, told := range map[int]bool{0: false, 1: true, 5: false} {
-		db.SetMaxOpenConns(most)
-		require.NoError(t, c.TM().Run(t.Context(), tm.Options{Name: "first"}, func(ctx context.Context) error {
-			require.NoError(t, take(ctx))
-			err := c.TM().Run(ctx, tm.Options{Name: "second", Propagation: tm.RequiresNew}, take)
-			require.ErrorIs(t, err, tm.ErrLockConflict)
-			assert.Equal(t, told, strings.Contains(err.Error(), "SetMaxOpenConns"), "%d connections: %v", most, err)
-			return nil
-		}))
-	}
 }
 
 // The cancel function of a TCC action calls another service to return the stock that the try function took there. That

@@ -211,9 +211,9 @@ type Config struct {
 	// rollback. Leave it off if those writers compute their values from columns that a rollback may restore.
 	CompareChangedOnly bool
 
-	// MaxConns limits the connections that run the application's statements. Use it in place of SetMaxOpenConns: an
-	// autocommit statement, or the first statement of a local transaction, then holds no connection while it waits for
-	// rows. AT's internal connections and the connections for WithXA do not count. Default: no limit.
+	// MaxConns limits the connections that run the application's statements, as SetMaxOpenConns does on a pool from Open. Pools
+	// from Wrap and Register need it instead, because AT cannot see their limit. AT's internal connections and the connections
+	// for WithXA do not count. Default: no limit.
 	MaxConns int
 
 	// LockWait is how long a statement queues for rows that other global transactions hold. Default 3 s.
@@ -268,8 +268,8 @@ func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 		// would keep reconnecting.
 		db.SetMaxIdleConns(math.MaxInt32)
 	}
-	// Tell the AT or XA connector about its pool, so that it can detect deadlocks in
-	// which waiters occupy all connections.
+	// Tell the AT or XA connector about its pool, so that it can keep waiters for rows from
+	// occupying all connections.
 	if strict, ok := connector.(*strictConnector); ok {
 		connector = strict.Connector
 	}

@@ -215,9 +215,10 @@ func TestFullPool(t *testing.T) {
 		endBystander(true)
 	}
 	for mode, cfg := range map[string]datasource.Config{"AT": {}, "XA": {Mode: datasource.XA}} {
-		t.Run(mode+"/Open", func(t *testing.T) { onPools(t, cfg, byOpen, test) })
 		t.Run(mode+"/Wrap", func(t *testing.T) { onPools(t, cfg, byWrap, test) })
 	}
+	// Under AT, a pool from Open has no such deadlock.
+	t.Run("XA/Open", func(t *testing.T) { onPools(t, datasource.Config{Mode: datasource.XA}, byOpen, test) })
 }
 
 // With a derived context, the data source cannot see that the row's holder is waiting for a connection. The deadlock is
@@ -233,12 +234,15 @@ func TestFullPoolWithADerivedContext(t *testing.T) {
 		for err := error(nil); !errors.Is(err, tm.ErrDeadlock); {
 			started := make(chan struct{})
 			wait := s.startOrders(0, func(ctx context.Context) error {
-				conn, err := s.db.Conn(ctx)
+				tx, err := s.db.BeginTx(ctx, nil)
 				if close(started); err != nil {
 					return err
 				}
-				_, err = conn.ExecContext(ctx, takeHot)
-				return errors.Join(err, conn.Close())
+				_, err = tx.ExecContext(ctx, "SELECT 1") // Only a later statement keeps its connection while it waits.
+				if err == nil {
+					_, err = tx.ExecContext(ctx, takeHot)
+				}
+				return errors.Join(err, tx.Rollback())
 			})
 			<-started
 			s.exec(derived, takeCold)

@@ -5,36 +5,44 @@ import (
 	"database/sql/driver"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // checkout holds the state of a database/sql connection's use of a physical connection.
 //
-// A database/sql connection (innerConn) is an entry in the application's sql.DB
-// pool. A physical connection is a real session with the database. Without
-// Config.MaxConns, a database/sql connection normally keeps one physical connection
-// for life.
+// A database/sql connection (innerConn) is an entry in the application's sql.DB pool. A physical connection is a real session
+// with the database, and belongs to a second pool, connPool. That pool enforces both Config.MaxConns and SetMaxOpenConns.
 //
-// Under MaxConns, the physical connections belong to a second pool, connPool, which
-// has one slot for each allowed connection. A database/sql connection borrows
-// (checks out) a physical connection on first use, and gives it back on returning to
-// the application's pool. It can also give it back while it waits for global locks;
-// see Park. Otherwise the waiters could occupy all slots, and the transaction that
-// holds the locks could not finish.
+// A database/sql connection borrows (checks out) a physical connection, and gives it back on returning to the application's
+// pool. It normally gets the same one each time. In a limited pool, it also gives it back while it waits for global locks; see
+// Park. Otherwise the waiters could occupy all slots, and the transaction that holds the locks could not finish.
 type checkout struct {
-	res *Resource
+	res      *Resource
+	executor *exec.Conn
+	// placeholder stands in for the physical connection between checkouts.
+	placeholder physicalConn
 	// statementCount counts the statements since the connection left the application's pool. From the second statement on,
 	// the session cannot be replaced, because a statement may depend on an earlier one, as with LAST_INSERT_ID.
 	statementCount int
 	// stateful is true if the application may have changed the session beyond the end of a transaction, for example
-	// with SET. Only MaxConns needs this field.
+	// with SET.
 	stateful bool
-	// preparedStmts is the set of the application's statements that are prepared on the physical connection.
-	preparedStmts map[*stmt]struct{}
-	closed        atomic.Bool
+	// localXID is the global transaction of the open local transaction, if that has begun in one. admitted is true while the
+	// local transaction counts for poolwatch.BeginLocal.
+	localXID string
+	admitted bool
+	// retiring is true if AT has asked database/sql to close this connection, although its session is sound.
+	retiring bool
+
+	// closed is set by Close. passesOn is set before it, if another connection may take over the physical connections that this
+	// one has opened. closedAt is set before both.
+	closedAt         time.Time
+	closed, passesOn atomic.Bool
 }
 
 var _ exec.Pooled = (*innerConn)(nil)
@@ -49,7 +57,7 @@ func (noConn) Begin() (driver.Tx, error)           { return nil, errNoConn }
 func (noConn) Close() error                        { return nil }
 
 // attached reports whether c has a physical connection at the moment.
-func (c *innerConn) attached() bool { return c.opener != nil }
+func (c *innerConn) attached() bool { return c.physicalConn != &c.placeholder }
 
 // dial opens a new physical connection. If the server is full, idle side connections
 // are closed to make room. Those are the connections that AT keeps for its own
@@ -59,7 +67,7 @@ func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &physicalConn{conn: raw, pgx: underlyingPgxConn(raw), opener: c}
+	p := &physicalConn{conn: raw, pgx: underlyingPgxConn(raw), opener: c, openedAt: time.Now()}
 	if rationer, ok := raw.(pipeline.Rationer); ok {
 		// The server limits prepared statements, so apply its quota to p's statement cache.
 		p.rationer = rationer
@@ -80,18 +88,61 @@ func (c *innerConn) attach(ctx context.Context) error {
 }
 
 // Unpark implements exec.Pooled. Unless c has a physical connection, it waits for a slot in the pool, and then reuses
-// the slot's connection or opens a new one. A stateful c needs its former session back instead.
+// the slot's connection or opens a new one.
 func (c *innerConn) Unpark(ctx context.Context, xid string) error {
+	if err := c.admit(ctx); err != nil {
+		return err
+	}
 	if c.attached() {
 		return nil
 	}
 	if c.stateful {
-		return c.reclaim(ctx)
+		return driver.ErrBadConn // Discard has failed to replace the session.
 	}
-	p, err := c.res.conns.get(ctx, xid, c.res.source.Watch.IsHolder(xid))
+	p, err := c.res.conns.get(ctx, c, xid, c.res.connLimit())
 	if err != nil {
 		return err
 	}
+	return c.fillSlot(ctx, p)
+}
+
+// admit waits until the open local transaction may have a connection, which it may keep during waits for rows.
+func (c *innerConn) admit(ctx context.Context) error {
+	if c.localXID == "" || c.admitted {
+		return nil
+	}
+	limit := c.res.connLimit()
+	if !poolwatch.Gated(c.localXID, limit) {
+		c.localXID = ""
+		return nil
+	}
+	err := c.res.source.Watch.BeginLocal(ctx, c.localXID, limit, func() bool {
+		if c.statementCount == 0 && !c.stateful {
+			c.detach()
+		}
+		return !c.attached()
+	})
+	c.admitted = err == nil
+	return err
+}
+
+// dismiss gives back the place that admit has obtained, if any.
+func (c *innerConn) dismiss() {
+	if c.admitted {
+		c.admitted = false
+		c.res.source.Watch.EndLocal()
+	}
+}
+
+// endLocal must be called when a local transaction has ended, or has failed to begin.
+func (c *innerConn) endLocal() {
+	c.localXID = ""
+	c.dismiss()
+}
+
+// fillSlot makes p, the connection of a slot that c has obtained, the physical connection of c. If p is nil or unfit, it opens a
+// new connection. After an error, the slot has been given back.
+func (c *innerConn) fillSlot(ctx context.Context, p *physicalConn) (err error) {
 	// Do not reuse the session if its state belongs to another connection, or if it fails to reset.
 	if p != nil && (p.owner != nil || p.reset(ctx) != nil) {
 		_ = p.close()
@@ -100,67 +151,98 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 	if p == nil {
 		p, err = c.dial(ctx)
 		if err != nil {
-			c.res.conns.put(nil) // Give the slot back, without a connection.
+			c.res.conns.put(nil)
 			return err
 		}
 	}
-	c.physicalConn = p
+	c.use(p)
 	return nil
 }
 
-// reclaim checks out the session whose state c has changed. If the pool has closed that session to free its slot,
-// reclaim returns driver.ErrBadConn, so that database/sql drops c too.
-func (c *innerConn) reclaim(ctx context.Context) error {
-	p := c.res.conns.take(func(p *physicalConn) bool { return p.owner == c })
-	if p == nil {
-		return driver.ErrBadConn
-	}
+// use makes p the physical connection of c. The prepared statements of p's previous user move into its cache, where c can reuse
+// them.
+func (c *innerConn) use(p *physicalConn) {
 	c.physicalConn = p
-	return p.reset(ctx)
+	c.swapCache()
+	if p.orphaned() {
+		p.opener = c
+	}
+	if p.user == c {
+		return
+	}
+	p.user = c
+	for _, s := range p.appStmts {
+		if twin, cached := p.prepared.Take(s.cacheKey); cached {
+			_ = twin.Close()
+		}
+		if s.epoch == p.epoch {
+			c.releaseStmt(s.cacheKey, s.Stmt, nil)
+		} else {
+			_ = s.Close()
+		}
+	}
+	clear(p.appStmts)
 }
 
-// detach returns the physical connection to the pool, and reports whether it did. Without MaxConns it does nothing.
-func (c *innerConn) detach() bool {
-	if c.res.conns == nil || !c.attached() {
-		return false
+// swapCache moves the knowledge of the session between the executor and the physical connection. A stateful c keeps it, because
+// nobody else gets that session.
+func (c *innerConn) swapCache() {
+	if !c.stateful {
+		c.executor.Swap(&c.cache)
+	}
+}
+
+// reclaim checks out the physical connection that c has used last, and reports whether that was idle.
+func (c *innerConn) reclaim() bool {
+	p := c.res.conns.take(func(p *physicalConn) bool { return p.user == c && (p.owner == c) == c.stateful })
+	if p != nil {
+		c.use(p)
+	}
+	return p != nil
+}
+
+// unuse ends c's use of its physical connection, and returns that connection. c still has the slot.
+func (c *innerConn) unuse() *physicalConn {
+	p := c.physicalConn
+	c.swapCache()
+	c.physicalConn = &c.placeholder
+	return p
+}
+
+// detach returns the physical connection to the pool, if c has one.
+func (c *innerConn) detach() {
+	if !c.attached() {
+		return
 	}
 	if c.stateful {
 		c.owner = c
 	}
-	c.res.conns.put(c.swapPhysical(&physicalConn{conn: noConn{}}))
-	return true
-}
-
-// swapPhysical replaces the physical connection with next, and returns the old connection. The application's prepared
-// statements move into the old connection's cache, where its next user can reuse them.
-func (c *innerConn) swapPhysical(next *physicalConn) (old *physicalConn) {
-	for s := range c.preparedStmts {
-		c.releaseStmt(s.cacheKey(), s.inner, nil)
-		s.inner = nil
-	}
-	clear(c.preparedStmts)
-	old = c.physicalConn
-	c.physicalConn = next
-	return old
+	c.res.conns.put(c.unuse())
 }
 
 // Replaceable implements exec.Pooled. The session can be replaced during the first statement of a checkout, unless the
 // application has changed its state.
 func (c *innerConn) Replaceable() bool { return c.statementCount == 1 && !c.stateful }
 
-// Park implements exec.Pooled. It returns a replaceable connection to the pool, so that other transactions can use it
+// Park implements exec.Pooled. It returns a replaceable connection to a limited pool, so that other transactions can use it
 // while this one waits for global locks.
-func (c *innerConn) Park() bool { return c.Replaceable() && c.detach() }
+func (c *innerConn) Park() bool {
+	if !c.Replaceable() || !c.attached() || c.res.connLimit() == 0 {
+		return false
+	}
+	c.detach()
+	c.dismiss()
+	return true
+}
 
 // Discard implements exec.Pooled. It closes the physical connection and opens a replacement at once, because the
 // application may hold c as a sql.Conn and keep using it.
 func (c *innerConn) Discard(ctx context.Context) bool {
-	p, err := c.dial(ctx)
-	if err != nil {
+	if !c.attached() {
 		return false
 	}
-	_ = c.swapPhysical(p).close()
-	return true
+	_ = c.unuse().close() // Close it first, to stay within the pool's limit.
+	return c.fillSlot(ctx, nil) == nil
 }
 
 // replaceDeadConn replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
@@ -179,17 +261,23 @@ func (c *conn) replaceDeadConn(ctx context.Context, err error, earlierStatements
 
 // Close closes the database/sql connection. If c still has a physical connection, that is closed rather than returned
 // to the pool, because it may be broken or inside of a transaction.
-func (c *innerConn) Close() error {
-	if c.closed.Swap(true) {
+//
+// The physical connections that c has opened are closed too, unless AT is the reason why database/sql closes c. That is so if
+// c is retiring, and while the pool's limit is raised.
+func (c *innerConn) Close() (err error) {
+	if c.closed.Load() {
 		return nil
 	}
-	c.res.source.Watch.Open.Add(-1)
-	err := c.close()
-	if pool := c.res.conns; pool != nil {
-		if c.attached() {
-			pool.put(nil) // Give the slot back, without a connection.
-		}
-		pool.closeRetired()
+	watch := c.res.source.Watch
+	c.closedAt = time.Now()
+	c.passesOn.Store(c.retiring || watch.Raised())
+	c.closed.Store(true)
+	watch.Open.Add(-1)
+	c.endLocal()
+	if c.attached() {
+		err = c.unuse().close()
+		c.res.conns.put(nil) // Give the slot back, without a connection.
 	}
+	c.res.conns.closeRetired()
 	return err
 }

@@ -14,8 +14,9 @@ import (
 // protection to the executor (exec), and all other statements directly to the driver's connection (inner). database/sql
 // lets only one goroutine use it at a time.
 type conn struct {
-	inner *innerConn
-	exec  *exec.Conn
+	inner   *innerConn
+	exec    *exec.Conn
+	results results
 }
 
 // Begin starts a local transaction without a context. The transaction can still join a global transaction at its first
@@ -24,17 +25,29 @@ func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(
 
 // BeginTx begins a local transaction, bound to the global transaction that ctx carries.
 func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	if err := c.inner.attach(ctx); err != nil {
-		return nil, err
+	outermost := c.exec.Idle()
+	if outermost {
+		c.inner.localXID = wrap.XID(ctx)
 	}
-	tx, err := c.exec.Begin(ctx, exec.TxOptions{Isolation: sql.IsolationLevel(opts.Isolation), ReadOnly: opts.ReadOnly})
+	tx, err := c.begin(ctx, opts)
 	if err != nil {
+		if outermost {
+			c.inner.endLocal()
+		}
 		return nil, err
 	}
 	return boundTx(func(end func(*exec.Tx, context.Context) error) error {
 		c.inner.bufferTail()
+		defer c.inner.endLocal()
 		return end(tx, ctx)
 	}), nil
+}
+
+func (c *conn) begin(ctx context.Context, opts driver.TxOptions) (*exec.Tx, error) {
+	if err := c.inner.attach(ctx); err != nil {
+		return nil, err
+	}
+	return c.exec.Begin(ctx, exec.TxOptions{Isolation: sql.IsolationLevel(opts.Isolation), ReadOnly: opts.ReadOnly})
 }
 
 // boundTx is a driver.Tx that commits with the context of BeginTx. database/sql specifies that this context applies
@@ -50,19 +63,16 @@ func (t boundTx) Rollback() error {
 }
 
 // enter must be called before each statement of the application. It checks out
-// (borrows) a physical connection if c has none, which can happen under
-// Config.MaxConns. It returns the statement's scope, which says whether AT must
-// protect the statement with global locks and undo records.
+// (borrows) a physical connection if c has none. It returns the statement's scope,
+// which says whether AT must protect the statement with global locks and undo records.
 func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 	if err := c.inner.attach(ctx); err != nil {
 		return exec.Scope{}, err
 	}
 	c.inner.statementCount++
-	// Under MaxConns, other connections may use this session later. Note whether the
-	// statement leaves state in the session, as SET does, because the session must
-	// then stay with c.
-	hasMaxConns := c.inner.res.conns != nil
-	if hasMaxConns && !c.inner.stateful {
+	// Other connections may use this session later. Note whether the statement leaves
+	// state in the session, as SET does, because the session must then stay with c.
+	if !c.inner.stateful {
 		c.inner.stateful = c.exec.LeavesState(query)
 	}
 	epoch := c.inner.epoch
@@ -81,7 +91,8 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if !scope.Protected() {
 		return wrap.ExecText(ctx, c.inner.conn, query, args)
 	}
-	return summaryOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: executorArgs(args)}))
+	result, err := c.execute(ctx, scope, exec.Request{SQL: query, Args: executorArgs(args)})
+	return c.summaryOf(scope, result, err)
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
@@ -108,14 +119,6 @@ func (c *conn) execute(ctx context.Context, scope exec.Scope, r exec.Request) (e
 		return c.exec.Execute(ctx, scope, r)
 	}
 	return result, err
-}
-
-// summaryOf converts the executor's result to a driver.Result.
-func summaryOf(result exec.Result, err error) (driver.Result, error) {
-	if err != nil {
-		return nil, err
-	}
-	return result.Summary, nil
 }
 
 // rowsOf converts the executor's result to driver.Rows, whether its rows are streamed or buffered.
@@ -158,12 +161,12 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	if err != nil {
 		return nil, err
 	}
-	if err := s.ensurePrepared(ctx); err != nil {
+	s.original, err = s.ensurePrepared(ctx)
+	if err != nil {
 		return nil, err
 	}
-	s.original = s.inner
-	s.numInput = s.inner.NumInput()
-	return wrap.StmtAlike(s, s.inner), nil
+	s.numInput = s.original.NumInput()
+	return wrap.StmtAlike(s, s.original), nil
 }
 
 // Lend implements wrap.Lender. It lets f use the driver's connection directly. AT
@@ -196,12 +199,22 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	if !c.exec.Idle() {
 		return driver.ErrBadConn
 	}
-	// c has changed the state of a session that it has since given back, so it needs
-	// that same session again.
-	if c.inner.stateful && !c.inner.attached() {
-		return c.inner.reclaim(ctx)
+	inner := c.inner
+	if c.mustRetireBeforeReuse(ctx) {
+		inner.retiring = true
+		return driver.ErrBadConn
 	}
-	return c.inner.reset(ctx)
+	// Under MaxConns, callers queue in AT's pool, and only c's own state entitles it to a session.
+	mayReclaim := inner.stateful || inner.res.cfg.MaxConns == 0
+	if inner.attached() || (mayReclaim && inner.reclaim()) {
+		return inner.reset(ctx)
+	}
+	if inner.stateful { // The pool has closed the session to free its slot, so c starts afresh.
+		inner.stateful = false
+		inner.executor = inner.res.source.NewConn(inner)
+		c.exec = inner.executor
+	}
+	return nil
 }
 
 // IsValid implements driver.Validator. database/sql calls it before the connection returns to the pool, so this is
@@ -220,7 +233,8 @@ func (c *conn) IsValid() bool {
 	}
 	c.inner.statementCount = 0
 	c.inner.detach()
-	return true
+	c.inner.retiring = c.mustRetireOnReturn()
+	return !c.inner.retiring
 }
 
 // CheckNamedValue lets the driver convert an argument.

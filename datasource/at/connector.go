@@ -61,9 +61,9 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(conn, conn.converter()), nil
 }
 
-// UsedBy records the sql.DB that pools this connector's connections, so that AT can detect deadlocks in which waiters
-// occupy the whole pool.
-func (c *Connector) UsedBy(db *sql.DB) { c.res.source.Watch.DB.Store(db) }
+// UsedBy records the sql.DB that pools this connector's connections. AT then applies the limit of its SetMaxOpenConns to
+// physical connections, so that statements that wait for rows do not use it up.
+func (c *Connector) UsedBy(db *sql.DB) { c.res.source.Watch.Manage(db) }
 
 // Driver returns the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }

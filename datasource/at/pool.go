@@ -10,14 +10,23 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/internal/connwait"
 	"github.com/qiao-tx/qiao/internal/lru"
 )
 
-// physicalConn is a real connection to the database, with its cache of prepared
-// statements. Under Config.MaxConns, several database/sql connections (innerConn,
-// the entries of the application's sql.DB pool) take turns using it.
+const (
+	// orphanWait is how long a physical connection waits for a new database/sql connection to take it over.
+	orphanWait = 3 * time.Second
+	// maxOrphanAge is the age from which a physical connection is no longer taken over. Each takeover restarts the time of
+	// SetConnMaxLifetime, which a driver cannot read.
+	maxOrphanAge = time.Minute
+)
+
+// physicalConn is a real connection to the database, with its caches. Several database/sql connections (innerConn, the
+// entries of the application's sql.DB pool) can take turns using it.
 type physicalConn struct {
 	// epoch counts the calls of ForgetPrepared. A statement from an earlier epoch was prepared under different session
 	// settings.
@@ -34,14 +43,21 @@ type physicalConn struct {
 	// prepared caches prepared statements. It saves a round trip with drivers that must prepare every statement that
 	// has arguments.
 	prepared lru.Cache[driver.Stmt]
+	// appStmts holds the prepared statements of user.
+	appStmts map[*stmt]appStmt
+	// cache holds the executor's knowledge of the session between checkouts.
+	cache exec.SessionCache
 	// rationer is set if the server limits prepared statements.
 	rationer pipeline.Rationer
 	// argumentTypes describes the types of a statement's arguments. The description is part of the cache key on servers
 	// where arguments affect later executions.
 	argumentTypes pipeline.ArgumentTypes
-	// opener is the database/sql connection that opened this physical connection. Both are closed together, so that the
-	// connection lifetimes set on the sql.DB still apply.
-	opener *innerConn
+	// opener is the database/sql connection that has opened this physical connection, or has taken it over. Both are
+	// closed together, so that the connection lifetimes set on the sql.DB still apply.
+	opener   *innerConn
+	openedAt time.Time
+	// user is the database/sql connection of the latest checkout.
+	user *innerConn
 	// owner is the database/sql connection that has changed the session's state, or nil. No other connection may use
 	// the session.
 	owner *innerConn
@@ -49,6 +65,14 @@ type physicalConn struct {
 	// replicaCheckedAt is when the executor last checked whether this connection
 	// leads to a read-only replica.
 	replicaCheckedAt time.Time
+}
+
+// appStmt is the driver's form of a prepared statement of the application.
+type appStmt struct {
+	driver.Stmt
+	cacheKey string
+	// epoch is the value of physicalConn.epoch when the statement was prepared.
+	epoch int
 }
 
 func (p *physicalConn) ReplicaCheckedAt() *time.Time { return &p.replicaCheckedAt }
@@ -72,6 +96,10 @@ func (p *physicalConn) CloseStatements() {
 
 func (p *physicalConn) close() error {
 	p.ForgetPrepared()
+	for _, s := range p.appStmts {
+		_ = s.Close()
+	}
+	p.appStmts = nil
 	return p.conn.Close()
 }
 
@@ -82,46 +110,60 @@ func (p *physicalConn) reset(ctx context.Context) error {
 	return nil
 }
 
-// connPool enforces Config.MaxConns. It has one slot for each allowed connection. A caller that gets a slot also gets
-// an idle physical connection if one is available, and otherwise opens a connection itself.
-type connPool struct {
-	limit int
+// orphaned reports whether database/sql has closed p's opener, and p may be taken over.
+func (p *physicalConn) orphaned() bool { return p.owner == nil && p.opener.passesOn.Load() }
 
-	mu    sync.Mutex
+// retired reports whether p must be closed, because database/sql has closed its owner or its opener.
+func (p *physicalConn) retired() bool {
+	switch {
+	case p.owner != nil:
+		return p.owner.closed.Load()
+	case p.orphaned():
+		return p.opener.res.closed.Load() || time.Since(p.opener.closedAt) >= orphanWait || time.Since(p.openedAt) >= maxOrphanAge
+	}
+	return p.opener.closed.Load() && !p.orphaned() // The opener may have been closed since the first check.
+}
+
+// connPool holds the physical connections. It has one slot for each allowed connection. A caller that gets a slot also gets
+// an idle physical connection if one is available, and otherwise opens a connection itself.
+//
+// database/sql may hold its own mutex while it closes a connection, so mu is never held during a call of database/sql.
+type connPool struct {
+	watch *poolwatch.Watch
+
+	mu sync.Mutex
+	// limit is the number of slots that the latest caller has passed, or 0 for no limit.
+	limit int
 	inUse int
 	idle  []*physicalConn
 	// holderQueue and otherQueue are FIFO queues of callers that wait for a slot. holderQueue has the transactions that
 	// hold global locks. It is served first, because other transactions may be waiting for those locks.
 	holderQueue, otherQueue []chan *physicalConn
+	// sweeping is true while a timer is set to close orphaned connections.
+	sweeping bool
 }
 
-// get waits for a free slot, and returns the slot's connection. That may be nil, broken, or owned by another
+// get waits for one of limit slots, and returns the slot's connection. That may be nil, broken, or owned by another
 // database/sql connection; the caller must then open a new one. The caller returns the slot with put.
-//
-// holdsRows is true if the global transaction xid holds global locks.
-func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physicalConn, error) {
+func (p *connPool) get(ctx context.Context, user *innerConn, xid string, limit int) (*physicalConn, error) {
 	p.mu.Lock()
-	if p.inUse < p.limit {
+	p.setLimit(limit)
+	if p.allows(p.inUse + 1) {
 		defer p.mu.Unlock()
-		found := p.takeIdle(func(c *physicalConn) bool { return c.owner == nil })
-		// Take a session that another connection owns only if there is no room to open a new one.
-		if found == nil && p.inUse+len(p.idle) == p.limit {
-			found = p.takeIdle(func(*physicalConn) bool { return true })
-		}
-		if found == nil {
-			p.inUse++ // takeIdle has counted the slot in the other cases.
-		}
-		return found, nil
+		return p.takeSlot(user), nil
 	}
 
 	// All slots are in use, so wait for put to hand one over.
 	handoff := make(chan *physicalConn, 1)
+	holdsRows := p.watch.IsHolder(xid)
 	queue := &p.otherQueue
 	if holdsRows {
 		queue = &p.holderQueue
 	}
 	*queue = append(*queue, handoff)
 	p.mu.Unlock()
+	p.watch.Queue()
+	defer p.watch.Dequeue()
 	// Record the wait of a lock holder in package connwait, which helps to detect
 	// deadlocks between global locks and the pool. Call Done first: the SDK's
 	// contexts watch calls of Done, and such a call may clear the record of a wait.
@@ -143,7 +185,51 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	if len(handoff) > 0 {
 		p.put(<-handoff)
 	}
-	return nil, fmt.Errorf("wait for one of the %d connections that MaxConns allows: %w", p.limit, ctx.Err())
+	return nil, fmt.Errorf("wait for one of the pool's %d connections: %w", limit, ctx.Err())
+}
+
+// getUnused is like get for a new database/sql connection, but neither waits nor takes the session of another one. ok is false if
+// it has taken no slot.
+func (p *connPool) getUnused(limit int) (c *physicalConn, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.setLimit(limit)
+	if !p.allows(p.inUse + 1) {
+		return nil, false
+	}
+	if c := p.takeIdle((*physicalConn).orphaned); c != nil {
+		return c, true
+	}
+	if !p.allows(p.inUse + len(p.idle) + 1) {
+		return nil, false
+	}
+	p.inUse++
+	return nil, true
+}
+
+// allows reports whether n connections are within the limit. The caller must hold mu.
+func (p *connPool) allows(n int) bool { return p.limit == 0 || n <= p.limit }
+
+// setLimit changes the number of slots. The caller must hold mu.
+func (p *connPool) setLimit(limit int) {
+	p.limit = limit
+	p.serveQueues()
+}
+
+// takeSlot claims a free slot with the best idle connection for user, or with none. The caller must hold mu.
+func (p *connPool) takeSlot(user *innerConn) *physicalConn {
+	if c := p.takeIdle(func(c *physicalConn) bool { return c.user == user && c.owner == nil }); c != nil {
+		return c
+	}
+	// Take a session that another connection owns only if there is no room to open a new one.
+	if c := p.takeIdle(func(c *physicalConn) bool { return c.owner == nil }); c != nil {
+		return c
+	}
+	if !p.allows(p.inUse + len(p.idle) + 1) {
+		return p.takeIdle(func(*physicalConn) bool { return true })
+	}
+	p.inUse++
+	return nil
 }
 
 // take claims a matching idle connection and its slot, without waiting. It returns nil if there is none.
@@ -170,31 +256,37 @@ func (p *connPool) put(c *physicalConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c != nil && c.retired() {
-		// Do not hold the mutex during I/O.
-		p.mu.Unlock()
-		_ = c.close()
-		c = nil
-		p.mu.Lock()
-	}
-	for _, queue := range []*[]chan *physicalConn{&p.holderQueue, &p.otherQueue} {
-		if len(*queue) > 0 {
-			(*queue)[0] <- c
-			*queue = (*queue)[1:]
-			return
+		p.closeUnlocked(c)
+	} else if c != nil {
+		p.idle = append(p.idle, c)
+		if c.orphaned() {
+			p.scheduleSweep()
 		}
 	}
 	p.inUse--
-	if c != nil {
-		p.idle = append(p.idle, c)
+	for len(p.idle) > 0 && !p.allows(p.inUse+len(p.idle)) { // The program has lowered the limit.
+		oldest := p.idle[0]
+		p.idle = slices.Delete(p.idle, 0, 1)
+		p.closeUnlocked(oldest)
 	}
+	p.serveQueues()
 }
 
-// retired reports whether p must be closed, because database/sql has closed its opener or its owner.
-func (p *physicalConn) retired() bool {
-	if p.opener.closed.Load() {
-		return true
+// closeUnlocked closes c. The caller must hold mu, which is released during the I/O.
+func (p *connPool) closeUnlocked(c *physicalConn) {
+	p.mu.Unlock()
+	defer p.mu.Lock()
+	_ = c.close()
+}
+
+// serveQueues hands free slots to the waiters. The caller must hold mu.
+func (p *connPool) serveQueues() {
+	for _, queue := range [...]*[]chan *physicalConn{&p.holderQueue, &p.otherQueue} {
+		for len(*queue) > 0 && p.allows(p.inUse+1) {
+			(*queue)[0] <- p.takeSlot(nil)
+			*queue = (*queue)[1:]
+		}
 	}
-	return p.owner != nil && p.owner.closed.Load()
 }
 
 // closeRetired closes the idle connections that are retired. Retired connections that are in use are closed later, by
@@ -203,8 +295,27 @@ func (p *connPool) closeRetired() {
 	for {
 		c := p.take((*physicalConn).retired)
 		if c == nil {
-			return
+			break
 		}
 		p.put(c) // put closes a retired connection.
 	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if slices.ContainsFunc(p.idle, (*physicalConn).orphaned) {
+		p.scheduleSweep()
+	}
+}
+
+// scheduleSweep makes sure that an orphaned connection is closed if it is not taken over. The caller must hold mu.
+func (p *connPool) scheduleSweep() {
+	if p.sweeping {
+		return
+	}
+	p.sweeping = true
+	time.AfterFunc(orphanWait/3, func() {
+		p.mu.Lock()
+		p.sweeping = false
+		p.mu.Unlock()
+		p.closeRetired()
+	})
 }

@@ -40,12 +40,10 @@ type Resource struct {
 	// budget is this data source's part in a limit on internal connections, which
 	// all data sources of one server share.
 	budget *connbudget.Account
-	// conns enforces MaxConns, and is nil if there is no limit.
+	// conns holds the physical connections that run the application's statements.
 	conns *connPool
-	// sampleConn is a closed driver connection, set only under MaxConns. A
-	// database/sql connection then has a physical connection only while it is in
-	// use. At other times sampleConn stands in, to show the driver's optional
-	// interfaces and to convert arguments.
+	// sampleConn is a closed driver connection. While a database/sql connection has no physical connection, sampleConn stands
+	// in, to show the driver's optional interfaces and to convert arguments.
 	sampleConn driver.Conn
 	// spares holds the connections that WithSpare lends, on which an application's
 	// query can run outside of its local transaction's snapshot.
@@ -143,6 +141,7 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		cfg:           cfg,
 		source:        source,
 		connector:     inner,
+		conns:         &connPool{watch: source.Watch},
 		budget:        budget,
 		phaseTwoPool:  pool,
 		spares:        spares,
@@ -184,13 +183,13 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}
 	if cfg.MaxConns > 0 {
 		s.Watch.MaxConns = cfg.MaxConns
-		r.conns = &connPool{limit: cfg.MaxConns}
-		r.sampleConn, err = r.budget.Displacing(r.connector).Connect(ctx)
-		if err != nil {
-			return err
-		}
-		_ = r.sampleConn.Close()
 	}
+	r.conns.watch = s.Watch
+	r.sampleConn, err = r.budget.Displacing(r.connector).Connect(ctx)
+	if err != nil {
+		return err
+	}
+	_ = r.sampleConn.Close()
 
 	s.UndoLog, err = undolog.Open(ctx, r.phaseTwoPool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
@@ -284,30 +283,42 @@ func (r *Resource) checkCounter(ctx context.Context, s *sidepool.Session, name s
 	return nil
 }
 
-// connect creates a connection for database/sql. Under MaxConns, the physical connection is not checked out until its
-// first use.
-func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
+// connLimit returns the number of physical connections that the application's statements may use, or 0 for no limit.
+func (r *Resource) connLimit() int {
+	maxOpen := r.source.Watch.MaxOpenConns()
+	if maxOpen == 0 || r.cfg.MaxConns == 0 {
+		return max(maxOpen, r.cfg.MaxConns)
+	}
+	return min(maxOpen, r.cfg.MaxConns)
+}
+
+// connect creates a connection for database/sql. Under MaxConns, or if all slots are taken, the physical connection is not
+// checked out until its first use.
+func (r *Resource) connect(ctx context.Context) (*conn, error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
-		physicalConn:       &physicalConn{conn: noConn{}},
-		checkout:           checkout{res: r, preparedStmts: map[*stmt]struct{}{}},
+		checkout:           checkout{res: r, placeholder: physicalConn{conn: noConn{}}},
 		prefersPrepared:    caps.Embedded,
 		textRoundsFloats:   caps.TextRounds,
 		statefulStatements: caps.StatefulStatements,
 	}
+	inner.physicalConn = &inner.placeholder
+	inner.executor = r.source.NewConn(inner)
 	r.source.Watch.Open.Add(1)
-	if r.conns == nil {
-		inner.physicalConn, err = inner.dial(ctx)
-		if err != nil {
-			r.source.Watch.Open.Add(-1)
-			return nil, err
+	if r.cfg.MaxConns == 0 {
+		if p, ok := r.conns.getUnused(r.connLimit()); ok {
+			if err := inner.fillSlot(ctx, p); err != nil {
+				r.source.Watch.Open.Add(-1)
+				return nil, err
+			}
 		}
 	}
-	return &conn{inner: inner, exec: r.source.NewConn(inner)}, nil
+	return &conn{inner: inner, exec: inner.executor}, nil
 }
 
 func (r *Resource) close() error {
 	r.budget.Leave()
+	r.conns.closeRetired()
 	// rollbacks is nil if prepare has not finished. The undo log and the watcher
 	// have then not been started.
 	if r.rollbacks != nil {

@@ -15,23 +15,19 @@ import (
 // stmt is a prepared statement of the application. It may run inside and outside of
 // global transactions.
 //
-// Under Config.MaxConns, the physical connection underneath conn can change between
+// The physical connection underneath conn can change between
 // executions. The statement is then prepared again on the new connection. Each
 // execution first gets a scope from conn.enter, which says whether the statement
 // must go through AT's executor or can go straight to the driver.
 type stmt struct {
 	conn *conn
-	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there.
-	// original is the driver's statement from PrepareContext, which is kept to convert arguments while inner is nil.
-	inner, original driver.Stmt
-	numInput        int
-	query           string
+	// original is the driver's statement from PrepareContext. It is kept to convert arguments while the statement is not
+	// prepared on the current physical connection.
+	original driver.Stmt
+	numInput int
+	query    string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
-	// epoch is the value of physicalConn.epoch when inner was prepared. That counter
-	// grows whenever a session setting changes that may alter the meaning of SQL
-	// text.
-	epoch int
 }
 
 // text returns the SQL that is sent to the driver. It differs from the application's query if the database lacks FOR
@@ -47,52 +43,72 @@ func (s *stmt) text() string {
 // of AT's internal statements.
 func (s *stmt) cacheKey() string { return "\xff" + s.text() }
 
+// current returns the driver's statement on the current physical connection. Its Stmt is nil if s is not prepared there.
+func (s *stmt) current() appStmt { return s.conn.inner.appStmts[s] }
+
 // ensurePrepared prepares the statement on the current physical connection, if that has not been done yet.
-func (s *stmt) ensurePrepared(ctx context.Context) (err error) {
-	if s.inner != nil {
-		return nil
+func (s *stmt) ensurePrepared(ctx context.Context) (_ driver.Stmt, err error) {
+	if inner := s.current().Stmt; inner != nil {
+		return inner, nil
 	}
 	c := s.conn.inner
-	inner, cached := c.prepared.Take(s.cacheKey())
+	key := s.cacheKey()
+	inner, cached := c.prepared.Take(key)
 	if !cached {
 		inner, err = wrap.Prepare(ctx, c.conn, s.text())
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	s.inner = inner
-	s.epoch = c.epoch
-	c.preparedStmts[s] = struct{}{}
-	return nil
+	if c.appStmts == nil {
+		c.appStmts = map[*stmt]appStmt{}
+	}
+	c.appStmts[s] = appStmt{Stmt: inner, cacheKey: key, epoch: c.epoch}
+	return inner, nil
 }
 
 func (s *stmt) exec(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if err := s.ensurePrepared(ctx); err != nil {
+	inner, err := s.ensurePrepared(ctx)
+	if err != nil {
 		return nil, err
 	}
-	return wrap.ExecStmt(ctx, s.inner, args)
+	return wrap.ExecStmt(ctx, inner, args)
 }
 
 func (s *stmt) queryRows(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	if err := s.ensurePrepared(ctx); err != nil {
+	inner, err := s.ensurePrepared(ctx)
+	if err != nil {
 		return nil, err
 	}
-	return wrap.QueryStmt(ctx, s.inner, args)
+	return wrap.QueryStmt(ctx, inner, args)
 }
 
+// Close closes the driver's statement. If the physical connection has passed to another user, or is about to, the statement is
+// left to that connection's cache.
 func (s *stmt) Close() error {
-	if s.inner == nil {
+	c := s.conn.inner
+	if c.retiring {
 		return nil
 	}
-	s.conn.inner.bufferTail()
-	delete(s.conn.inner.preparedStmts, s)
-	return s.inner.Close()
+	p := c.physicalConn
+	if s.current().Stmt != nil {
+		c.bufferTail()
+	} else {
+		p = c.res.conns.take(func(p *physicalConn) bool { return p.user == c && p.appStmts[s].Stmt != nil })
+		if p == nil {
+			return nil
+		}
+		defer c.res.conns.put(p)
+	}
+	inner := p.appStmts[s]
+	delete(p.appStmts, s)
+	return inner.Close()
 }
 
 func (s *stmt) NumInput() int { return s.numInput }
 
 func (s *stmt) CheckNamedValue(v *driver.NamedValue) error {
-	return s.conn.convert(v, cmp.Or(s.inner, s.original), s.conn.converter())
+	return s.conn.convert(v, cmp.Or(s.current().Stmt, s.original), s.conn.converter())
 }
 
 // Exec calls ExecContext with a background context.
@@ -113,7 +129,8 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (drive
 	if !scope.Protected() {
 		return s.exec(ctx, args)
 	}
-	return summaryOf(s.execute(ctx, scope, args, false /* isQuery */))
+	result, err := s.execute(ctx, scope, args, false /* isQuery */)
+	return s.conn.summaryOf(scope, result, err)
 }
 
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
@@ -140,9 +157,10 @@ func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.Name
 }
 
 func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.NamedValue, isQuery bool) (_ exec.Result, err error) {
-	if s.parsed == nil || s.inner == nil {
-		// If inner is nil, the statement will be prepared under the session's current settings, so it must be parsed
-		// under them too.
+	current := s.current()
+	if s.parsed == nil || current.Stmt == nil {
+		// A statement that is not prepared on this connection will be prepared under the session's current settings, so
+		// it must be parsed under them too.
 		s.parsed, err = s.conn.exec.Parse(ctx, s.query)
 		if err != nil && !scope.Tolerant { // A tolerant text may have several statements, which Execute splits.
 			return exec.Result{}, err
@@ -160,7 +178,7 @@ func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.
 		// text may now mean something else. Stepwise makes AT use the prepared
 		// statement, instead of sending the text again in one round trip with its
 		// own queries.
-		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch,
+		Stepwise: current.Stmt != nil && current.epoch != s.conn.inner.epoch,
 	})
 }
 
@@ -173,5 +191,6 @@ var (
 // hasOtherMode reports whether the server may read the prepared statement differently from AT's queries for its rows, which
 // repeat parts of its text under the current sql_mode.
 func (s *stmt) hasOtherMode() bool {
-	return s.inner != nil && s.epoch < s.conn.inner.modeEpoch && plan.Protected(s.parsed) && dependsOnSQLMode.MatchString(s.query)
+	current := s.current()
+	return current.Stmt != nil && current.epoch < s.conn.inner.modeEpoch && plan.Protected(s.parsed) && dependsOnSQLMode.MatchString(s.query)
 }

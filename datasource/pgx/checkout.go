@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
@@ -55,6 +56,10 @@ type checkout struct {
 	// pinned is set if the physical connection must not be replaced, because the application would notice. For example,
 	// the application has called Acquire, or has prepared a named statement.
 	pinned bool
+	// localXID is the global transaction in which Pool.BeginTx has begun a local transaction. admitted is true while that
+	// counts for poolwatch.BeginLocal.
+	localXID string
+	admitted bool
 
 	// running holds the requests of the latest call that went through the executor.
 	running []exec.Request
@@ -86,11 +91,18 @@ var _ exec.Pooled = (*checkout)(nil)
 // acquire takes a connection from the pool. If the global transaction xid holds locks, its wait is recorded, so that a
 // deadlock between the pool and global locks can be detected.
 func (co *checkout) acquire(ctx context.Context, xid string) error {
-	if xid != "" && co.pool.source.Watch.IsHolder(xid) {
+	watch := co.pool.source.Watch
+	if poolwatch.Gated(co.localXID, watch.MaxConns) {
+		if err := watch.BeginLocal(ctx, co.localXID, watch.MaxConns, func() bool { return true }); err != nil {
+			return err
+		}
+		co.admitted = true
+	}
+	if xid != "" && watch.IsHolder(xid) {
 		connwait.Start(xid)
 		defer connwait.Stop(xid)
 	}
-	return co.pool.source.Side.Budget().Displace(ctx, func() error {
+	err := co.pool.source.Side.Budget().Displace(ctx, func() error {
 		pooled, err := co.pool.inner.Acquire(ctx)
 		if err != nil {
 			return err
@@ -98,6 +110,18 @@ func (co *checkout) acquire(ctx context.Context, xid string) error {
 		co.attach(pooled)
 		return nil
 	})
+	if err != nil {
+		co.dismiss()
+	}
+	return err
+}
+
+// dismiss gives back the place that acquire has obtained for a local transaction, if any.
+func (co *checkout) dismiss() {
+	if co.admitted {
+		co.admitted = false
+		co.pool.source.Watch.EndLocal()
+	}
 }
 
 // attach makes pooled the checkout's connection, and passes the connection's cached session state to the executor.
@@ -125,6 +149,7 @@ func (co *checkout) detach() error {
 		co.conn = nil
 		co.session = nil
 	}
+	co.dismiss()
 	return nil
 }
 

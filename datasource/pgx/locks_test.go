@@ -56,6 +56,26 @@ func TestHotRowOnSmallPool(t *testing.T) {
 	assert.Equal(t, "{68,68,100}", s.text("SELECT array_agg(stock ORDER BY id) FROM item"))
 }
 
+// A later statement keeps its connection while it waits, so not all connections may go to such transactions.
+func TestHotRowAfterAnotherStatement(t *testing.T) {
+	s := newShop(t, datasource.Config{MaxConns: 3}, nil)
+	var running sync.WaitGroup
+	for range 16 {
+		running.Go(func() {
+			assert.NoError(t, s.global(func(ctx context.Context) error {
+				readAndTake := func(item int) error {
+					return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+						return cmp.Or(errOf(tx.Exec(ctx, "SELECT stock FROM item WHERE id = 3")), errOf(tx.Exec(ctx, take, item)))
+					})
+				}
+				return cmp.Or(readAndTake(1), readAndTake(2))
+			}))
+		})
+	}
+	running.Wait()
+	assert.Equal(t, "{84,84,100}", s.text("SELECT array_agg(stock ORDER BY id) FROM item"))
+}
+
 func TestWaitsThatFail(t *testing.T) {
 	s := newShop(t, datasource.Config{MaxConns: 1, LockWait: 100 * time.Millisecond}, nil)
 	require.NoError(t, s.global(func(ctx context.Context) error {

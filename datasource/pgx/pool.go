@@ -151,8 +151,9 @@ func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx
 
 // BeginTx is like [Conn.BeginTx]. Its connection is released by Commit or Rollback.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	c, err := p.acquire(ctx, true /* transient */)
-	if err != nil {
+	c := p.newConn(ctx, true /* transient */)
+	c.checkout.localXID = wrap.XID(ctx)
+	if err := c.checkout.acquire(ctx, c.checkout.localXID); err != nil {
 		return nil, err
 	}
 	defer c.finish() // This releases the connection only if no transaction has begun.

@@ -43,7 +43,6 @@ const (
 
 	NothingTookPart Entry = "docs/errors.md#nothing-took-part"
 	LostContext     Entry = "docs/errors.md#request-without-context"
-	PoolLimit       Entry = "docs/errors.md#setmaxopenconns"
 )
 
 const page = "docs/errors.md"

@@ -117,6 +117,17 @@ func (s *Scope) Close() {
 	s.discardShared()
 }
 
+// Ended reports whether the scope's function or handler is known to have returned. s may be nil.
+func (s *Scope) Ended() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	sealed := s.ledger.Sealed()
+	s.mu.Unlock()
+	return sealed || (s.IsInitiator() && findInitiator(s.config.XID) != s)
+}
+
 // findInitiator returns the initiator's scope of transaction xid, or nil if this process has none.
 func findInitiator(xid string) *Scope {
 	v, _ := initiators.Load(xid)

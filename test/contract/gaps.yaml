@@ -130,13 +130,6 @@
 
 # Databases
 
-- case: as many waiting writers as `SetMaxOpenConns` allows, of which some fail
-  reason: The waiters keep their connections, and the row's holder needs one. DBConfig.MaxConns avoids that.
-  where: [{callee: [Go], style: [pool]}]
-  fails: [full-pool]
-  sometimes: [busy-row]
-  failure: (?s)^refused.*global lock conflict
-
 - case: views on SQLite
   reason: Qiao identifies the rows of updatable views only, and SQLite has none.
   where: [{database: [SQLite]}]

@@ -3,7 +3,6 @@ package exec
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -39,15 +38,6 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	err := poller.Do(ctx, func(left time.Duration) error { return call.runUntil(ctx, time.Now().Add(left)) })
 	if call.pause != nil {
 		err = call.pause.End(err)
-	}
-
-	// If the wait for a row has failed while the pool is exhausted, point out that the pool may be the cause.
-	if db := s.Watch.DB.Load(); db != nil && rowlock.CanWait(err) {
-		stats := db.Stats()
-		if stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections {
-			return fmt.Errorf("%w; all %d connections of the pool are in use, and the transaction that has the row may be waiting for one: "+
-				"run no more transactions at once than SetMaxOpenConns allows connections", err, stats.MaxOpenConnections)
-		}
 	}
 	return err
 }

@@ -1,7 +1,7 @@
 package poolwatch
 
 import (
-	"strings"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/internal/aging"
@@ -11,6 +11,9 @@ import (
 // generationBytes is the size at which holders starts a new generation of entries and drops the oldest. It limits the
 // memory use.
 const generationBytes = 256 << 10
+
+// generationRows is the same for the number of rows in Watch.awaited.
+const generationRows = 256
 
 // Package poolwatch detects a deadlock in which all connections of a pool wait for
 // rows, while the transaction that holds those rows waits for a connection. This
@@ -75,10 +78,33 @@ func (w *Watch) HoldsAny(xid, keys string) bool {
 	held := w.holders.keys.Get(xid)
 	w.mu.Unlock()
 	wanted := lockkey.Exclusive(keys).Members()
-	for row := range lockkey.Exclusive(strings.Join(held, ";")).Rows() {
-		if wanted[row] {
-			return true
+	return locksAny(held, func(row lockkey.Row) bool { return wanted[row] })
+}
+
+// noteAwaited records that a statement waits for the rows with the given lock keys. The caller must hold mu.
+func (w *Watch) noteAwaited(keys string) {
+	if w.awaited.Young() >= generationRows {
+		w.awaited.Age()
+	}
+	for row := range lockkey.Exclusive(keys).Rows() {
+		w.awaited.Put(row, true)
+		if w.awaited.Young() >= 2*generationRows {
+			return
 		}
 	}
-	return false
+}
+
+// HoldsContended reports whether the transaction xid has locked a row for which a statement has recently waited.
+func (w *Watch) HoldsContended(xid string) bool {
+	if !w.waitedWithin(busyMemory) {
+		return false
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return locksAny(w.holders.keys.Get(xid), w.awaited.Get)
+}
+
+// locksAny reports whether any of the lock keys in held names a wanted row.
+func locksAny(held []string, wanted func(lockkey.Row) bool) bool {
+	return slices.ContainsFunc(held, func(keys string) bool { return lockkey.Exclusive(keys).ContainsFunc(wanted) })
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -52,4 +53,21 @@ func TestOnlyHoldersInLimitedPoolsAreObserved(t *testing.T) {
 			require.Equal(t, c.observed, slices.Contains(connwait.Queued(0), x), name)
 		})
 	}
+}
+
+// HoldsContended runs for every write while any row of the data source is contended.
+func TestHoldsContended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(Watch)
+		w.Hold("hot", "orders:7;stock:1,2")
+		w.Hold("cold", "stock:3")
+		waiter := &Waiter{Keys: "stock:2"}
+		w.Enter(waiter)
+		w.Leave(waiter, nil)
+		require.True(t, w.HoldsContended("hot"))
+		require.False(t, w.HoldsContended("cold"))
+		require.Zero(t, testing.AllocsPerRun(100, func() { w.HoldsContended("cold") }))
+		time.Sleep(busyMemory)
+		require.False(t, w.HoldsContended("hot"))
+	})
 }

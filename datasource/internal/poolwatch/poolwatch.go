@@ -1,9 +1,12 @@
-// Package poolwatch detects and breaks deadlocks between row locks and a connection pool of limited size. AT and XA
-// both use it.
+// Package poolwatch prevents, detects and breaks deadlocks between row locks and a connection pool of limited size. AT and
+// XA both use it.
 //
 // For example, transaction A has locked a row and needs a connection for its next statement. Meanwhile, all connections
 // of the pool are in use by statements that wait for A's row. Neither the database nor the coordinator can detect this
 // cycle, because they cannot see the pool.
+//
+// Under AT, two mechanisms prevent most of these cycles. Waiters that have given up their connections do not count towards
+// SetMaxOpenConns (handles.go), and waiters that keep their connections do not get the last one (gate.go).
 //
 // A pool is "stalled" while all its connections wait for rows. A stall alone is not a deadlock, since the lock holder
 // may be in a slow call. It is a deadlock if the lock holders are themselves queued for a connection. The newest waiter
@@ -23,6 +26,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/internal/connwait"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -47,6 +52,10 @@ const (
 	// that the pool's queue consists of statements that would also wait for the rows. After a recent deadlock, one
 	// victim is enough.
 	shedAfter = 2
+	// calmAfter is how long after the latest wait for rows a raised limit and a reserved connection are kept.
+	calmAfter = time.Second
+	// busyMemory is how long a pool counts as busy after it was full, or after a wait for rows.
+	busyMemory = 5 * time.Second
 )
 
 // Watch detects pool deadlocks for one data source. The data source calls Hold when a transaction locks rows, Enter and
@@ -62,8 +71,17 @@ type Watch struct {
 	// Config.MaxConns or a pgx pool. It is zero if there is no such pool. Set it before the Watch is first used.
 	MaxConns int
 
-	mu      sync.Mutex
+	handles handleLimit
+	// waitedAt is when a statement was last seen to wait for rows, in Unix nanoseconds.
+	waitedAt atomic.Int64
+
+	mu   sync.Mutex
+	gate gate
+	// queued counts the handles between Queue and Dequeue.
+	queued  int
 	holders holders
+	// awaited holds the rows of the latest waits.
+	awaited aging.Map[lockkey.Row, bool]
 	waiters []*Waiter // oldest first
 	// polling is set while a check is scheduled or running.
 	polling bool
@@ -84,8 +102,10 @@ type Watch struct {
 type Waiter struct {
 	// XID identifies the statement's global transaction.
 	XID string
+	// Keys holds the lock keys of the rows. It is empty if only the database knows them, as under XA.
+	Keys string
 	// Parked is set if the statement has given up its connection during the wait, so it does not count towards
-	// MaxConns.
+	// the pool's limit.
 	Parked bool
 	// Optional is set if the statement continues even when the wait fails. Optional waiters are preferred as victims.
 	Optional bool
@@ -158,10 +178,10 @@ func (w *Watch) Admit(xid string, writes bool) error {
 }
 
 // deadlockError returns the error for a victim. setting names the pool limit that was reached.
-func deadlockError(setting string) error {
+func (w *Watch) deadlockError(setting string) error {
 	remedy := "raise the limit, or run fewer transactions at once"
-	if setting != "MaxConns" {
-		remedy += "; under AT, set datasource.Config.MaxConns instead"
+	if setting != "MaxConns" && w.DB.Load() == nil {
+		remedy += "; under AT with Wrap or Register, set datasource.Config.MaxConns instead"
 	}
 	return &rm.LockConflict{Deadlock: true, Message: fmt.Sprintf(
 		"all connections that %s allows wait for rows whose holder waits for a connection: %s", setting, remedy)}
@@ -174,8 +194,12 @@ func (w *Watch) Enter(waiter *Waiter) {
 	w.mu.Lock()
 	w.waiters = append(w.waiters, waiter)
 	breaking := w.victims > 0
+	w.noteWait(waiter)
+	w.noteAwaited(waiter.Keys)
+	w.admitLocal()
 	w.scheduleCheck()
 	w.mu.Unlock()
+	w.adjustLimit()
 	if breaking {
 		w.breakDeadlock()
 	}
@@ -192,12 +216,26 @@ func (w *Watch) Leave(waiter *Waiter, err error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.noteWait(waiter)
 	if w.remove(waiter) && err == nil {
 		w.victims = 0
 	}
 	if suspect {
 		w.suspectUntil = time.Now().Add(longStall)
 	}
+}
+
+// noteWait records that a wait for rows has begun or ended. The caller must hold mu.
+func (w *Watch) noteWait(waiter *Waiter) {
+	w.waitedAt.Store(time.Now().UnixNano())
+	if !waiter.Parked {
+		w.gate.reserveFor(calmAfter)
+	}
+}
+
+func (w *Watch) waitedWithin(d time.Duration) bool {
+	at := w.waitedAt.Load()
+	return at != 0 && time.Since(time.Unix(0, at)) < d
 }
 
 // remove unregisters a waiter, and reports whether it was still registered. The caller must hold mu.
@@ -209,9 +247,10 @@ func (w *Watch) remove(waiter *Waiter) bool {
 	return i >= 0
 }
 
-// scheduleCheck starts periodic deadlock checks, which continue as long as there are waiters. The caller must hold mu.
+// scheduleCheck starts periodic checks, which continue as long as there are waiters or the pool's limit is raised. The
+// caller must hold mu.
 func (w *Watch) scheduleCheck() {
-	if w.polling || len(w.waiters) == 0 {
+	if w.polling || (len(w.waiters) == 0 && w.gate.queued() == 0 && !w.Raised()) {
 		return
 	}
 	w.polling = true
@@ -221,8 +260,13 @@ func (w *Watch) scheduleCheck() {
 	}
 	time.AfterFunc(interval, func() {
 		w.breakDeadlock()
+		w.adjustLimit()
 		w.mu.Lock()
 		defer w.mu.Unlock()
+		if len(w.waiters) > 0 {
+			w.waitedAt.Store(time.Now().UnixNano())
+		}
+		w.admitLocal()
 		w.polling = false
 		w.scheduleCheck()
 	})
@@ -235,7 +279,9 @@ func (w *Watch) stalledWaiters() (waiters []*Waiter, setting string) {
 	db := w.DB.Load()
 	switch {
 	case db != nil:
-		if stats := db.Stats(); stats.WaitCount > 0 { // The pool has been full at some time.
+		if w.Raised() {
+			limit = w.MaxOpenConns()
+		} else if stats := db.Stats(); stats.WaitCount > 0 { // The pool has been full at some time.
 			limit = stats.MaxOpenConnections
 		}
 	case w.MaxConns == 0:
@@ -246,10 +292,10 @@ func (w *Watch) stalledWaiters() (waiters []*Waiter, setting string) {
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if limit > 0 && len(w.waiters) >= limit {
-		return slices.Clone(w.waiters), "SetMaxOpenConns"
-	}
 	waiters = slices.DeleteFunc(slices.Clone(w.waiters), func(waiter *Waiter) bool { return waiter.Parked })
+	if limit > 0 && len(waiters) >= limit {
+		return waiters, "SetMaxOpenConns"
+	}
 	if w.MaxConns > 0 && len(waiters) >= w.MaxConns {
 		return waiters, "MaxConns"
 	}
@@ -271,13 +317,13 @@ func (w *Watch) breakDeadlock() {
 	// fail, so it is not counted as a victim.
 	if i := slices.IndexFunc(waiters, func(waiter *Waiter) bool { return waiter.Optional }); i >= 0 {
 		w.remove(waiters[i])
-		waiters[i].Fail(deadlockError(setting))
+		waiters[i].Fail(w.deadlockError(setting))
 		return
 	}
 	victim := waiters[len(waiters)-1]
 	w.remove(victim)
 	w.victims++
-	w.victimErr = deadlockError(setting)
+	w.victimErr = w.deadlockError(setting)
 	w.failedAt = time.Now()
 	victim.Fail(w.victimErr)
 }

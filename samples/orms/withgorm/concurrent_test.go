@@ -19,6 +19,48 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
+// Each order changes one hot row, and then needs a connection again while all other orders wait for that row.
+func TestHotRowUnderSetMaxOpenConns(t *testing.T) {
+	const callers = 24
+	e := ormtest.New(t)
+	for _, server := range []string{ormtest.MariaDB, ormtest.PostgreSQL} {
+		t.Run(server, func(t *testing.T) {
+			pool := e.Database(t, server).DB
+			pool.SetMaxOpenConns(10)
+			db, err := withgorm.Open(pool, server)
+			require.NoError(t, err)
+			require.NoError(t, db.AutoMigrate(&document{}, &comment{}, &part{}))
+			require.NoError(t, e.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+				return db.WithContext(ctx).Create(&document{ID: "hot"}).Error
+			}))
+			count := func(db *gorm.DB) error {
+				return db.Model(&document{ID: "hot"}).Update("version", gorm.Expr("version + 1")).Error
+			}
+			addComment := func(db *gorm.DB) error { return db.Create(&comment{}).Error }
+			for _, first := range []func(*gorm.DB) error{
+				func(db *gorm.DB) error {
+					return db.Transaction(func(tx *gorm.DB) error { return errors.Join(addComment(tx), count(tx)) })
+				},
+				count,
+				func(db *gorm.DB) error { return count(db.Session(&gorm.Session{SkipDefaultTransaction: true})) },
+			} {
+				var orders sync.WaitGroup
+				for range callers {
+					orders.Go(func() {
+						assert.NoError(t, e.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+							return errors.Join(first(db.WithContext(ctx)), addComment(db.WithContext(ctx)))
+						}))
+					})
+				}
+				orders.Wait()
+			}
+			hot := document{ID: "hot"}
+			require.NoError(t, db.First(&hot).Error)
+			assert.Equal(t, 1+3*callers, hot.Version)
+		})
+	}
+}
+
 // GORM writes associations as upserts. This test covers both generated keys and ascending keys that the program
 // chooses.
 func TestConcurrentCreatesWithAssociations(t *testing.T) {

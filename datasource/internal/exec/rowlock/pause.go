@@ -25,6 +25,7 @@ func StartPause(ctx context.Context, s *session.Session, waiter poolwatch.Waiter
 	watch := s.Source.Watch
 	ctx, cancel := context.WithCancel(ctx)
 	p := &Pause{session: s, waiter: waiter, cancel: cancel}
+	p.waiter.Keys = keys
 	pooled, ok := s.Driver.(session.Pooled)
 	p.waiter.Parked = ok && idle && pooled.Park()
 	// BlockedBy reports whether the global transaction holder may have one of the

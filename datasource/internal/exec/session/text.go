@@ -17,12 +17,11 @@ var (
 	// ddlVerbs begin schema and maintenance statements.
 	ddlVerbs = []string{"CREATE", "ALTER", "DROP", "RENAME", "COMMENT", "GRANT", "REVOKE", "ANALYZE", "VACUUM", "REINDEX", "OPTIMIZE"}
 	// statefulPart matches changes of settings, named locks, variables and temporary tables. It is applied only to
-	// texts that contain one of stateHints, which saves the search for most texts.
+	// texts for which hasStateHint is true, which saves the search for most texts.
 	statefulPart = regexp.MustCompile(`set_config|get_lock|advisory_lock|:=|\binto\s*@|\b(pg_)?temp\.|` +
 		`\b(into|create|replace|global|local)\s+temp(orary)?\s`)
 	// localSetting matches a call of set_config whose effect ends with the transaction.
 	localSetting = regexp.MustCompile(`set_config\s*\([^()]*,\s*true\s*\)`)
-	stateHints   = []string{"set_config", "_lock", "@", "temp"}
 )
 
 // IsPlain reports whether a text is a single statement that changes no setting.
@@ -62,12 +61,31 @@ func (s *Session) EndsTransaction(query string) bool {
 	return verb == "TRUNCATE" || verb == "LOCK" || slices.Contains(ddlVerbs, verb)
 }
 
+// hasStateHint reports whether a text contains @, _config, _lock or temp, in any case. It does not
+// allocate, because it runs for every statement.
+func hasStateHint(query string) bool {
+	hasAt := func(i int, hint string) bool { return strings.EqualFold(query[i:min(i+len(hint), len(query))], hint) }
+	for i := range len(query) {
+		switch query[i] {
+		case '@':
+			return true
+		case '_':
+			if hasAt(i, "_config") || hasAt(i, "_lock") {
+				return true
+			}
+		case 't', 'T':
+			if hasAt(i, "temp") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // LeavesState reports whether a text may change the session in a way that outlasts the transaction, for example by
 // setting a variable, taking a named lock or creating a temporary table.
 func (s *Session) LeavesState(query string) bool {
-	lower := strings.ToLower(query)
-	hinted := slices.ContainsFunc(stateHints, func(hint string) bool { return strings.Contains(lower, hint) })
-	if hinted && statefulPart.MatchString(localSetting.ReplaceAllString(lower, "")) {
+	if hasStateHint(query) && statefulPart.MatchString(localSetting.ReplaceAllString(strings.ToLower(query), "")) {
 		return true
 	}
 	if IsPlain(s.Dialect.ID(), query) {
