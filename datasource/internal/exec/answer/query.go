@@ -329,7 +329,7 @@ func (q *Query) keepsLocks() bool {
 }
 
 // restartsToWait reports whether the query should roll its local transaction back before it waits, and discard its
-// result. The holder may need that transaction's locks or, under MaxConns, its connection.
+// result. The holder may need that transaction's locks or, in a limited pool, its connection.
 func (q *Query) restartsToWait() bool {
 	if !q.state.Restartable() || q.state.Bare() {
 		return false
@@ -340,7 +340,7 @@ func (q *Query) restartsToWait() bool {
 	if q.keepsLocks() {
 		return true
 	}
-	return q.conn.Source.Watch.MaxConns > 0 && !q.restarted
+	return q.conn.Source.Watch.Limited() && !q.restarted
 }
 
 // mayQueue reports whether the query can safely wait for a reservation, and will see current rows afterwards.
