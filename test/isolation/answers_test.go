@@ -330,11 +330,7 @@ func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
 				require.EqualValues(r, 1, holder.count(takeRice))
 				return nil
 			}))
-			if maxOpen == 0 {
-				require.Zero(t, <-missed)
-			} else { // A pool of database/sql gets its connection back only when the statement ends.
-				require.Equal(t, lockConflict, <-missed)
-			}
+			require.Zero(t, <-missed)
 		})
 	}
 }
