@@ -10,4 +10,8 @@
 // repeat one scenario:
 //
 //	QIAO_INTEGRATION=1 go test ./test/schedules -scenario 'its name, as a regular expression'
+//
+// The files undecided_*_test.go test many more forms of SQL in one schedule, through the public API alone: a statement
+// runs while another transaction's change is undecided. Their cases are in testdata/undecided, whose README explains
+// how to run and extend them.
 package schedules
