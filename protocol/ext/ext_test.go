@@ -113,6 +113,8 @@ var examples = []example{
 	golden(ParseReadChecked, ReadChecked{QueueFor: []uint64{7, math.MaxUint64}}, "qiao-queue-for=7,18446744073709551615"),
 	golden(ParseReadChecked, ReadChecked{MissesBranch: true}, "qiao-misses-branch=1"),
 	golden(ParseReadChecked, ReadChecked{AllBranches: true}, "qiao-all-branches=1"),
+	golden(ParseReadChecked, ReadChecked{Writers: []Writer{{"h:1:5", 7, WriterOpen, 0}, {"h:1:6", 8, WriterUndone, time.Millisecond}}, WritersFor: time.Second, MoreWriters: 2},
+		"qiao-writers=o7 0 h:1:5\nu8 1000 h:1:6\n&qiao-writers-for=1000000&qiao-more-writers=2"),
 	golden(ParseInvalid, Invalid{"why", true}, "qiao-invalid=why&qiao-permanent=1"),
 	golden(ParseBegin, Begin{Repeatable: true}, "qiao-repeatable=1"),
 	golden(ParseUndoing, Undoing{"42 zz:2", true}, "qiao-restored=1&qiao-undoing=42 zz:2"),

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -59,7 +60,13 @@ type CheckRead struct {
 	// also ends at the rows' last commit. At that level, a read without this member is refused.
 	Repeatable bool `json:"repeatable,omitempty"`
 	// Pairs of a transaction id and a branch id: the undo records in the query's snapshot. See `qiao-misses-branch`.
+	// Only clients of the previous release send it.
 	Branches [][2]uint64 `json:"branches,omitempty"`
+	// Asks for the branches that have changed the statement's tables. `qiao-whole-for` then covers only XA branches. With
+	// this member, the request needs neither an XID nor rows.
+	Writers *WriterQuery `json:"writers,omitempty"`
+	// For a repeatable read, the columns that the query uses in each table. Updates of other columns do not invalidate it.
+	Uses map[string][]string `json:"uses,omitempty"`
 }
 
 // Head encodes the operation.
@@ -83,6 +90,9 @@ type TableRead struct {
 	// Like `rows`, for the rows that the local transaction has changed, with the values from before its changes. They
 	// count if these changes are rolled back.
 	Originals [][]uint64 `json:"originals,omitempty"`
+	// Set for a scan, which has returned `columns` from rows that it cannot list. It is the cursor of a response from
+	// before the query (see WriterQuery's `beginsScan`), or 1 for the start of the transaction.
+	ScannedAt int64 `json:"scannedAt,omitempty"`
 }
 
 // ReadChecked is sent with the response to CheckRead, together with a Decided.
@@ -103,6 +113,14 @@ type ReadChecked struct {
 	// The coordinator has ruled out `qiao-misses-branch`. If both keys are absent, the snapshot is older than the commits
 	// that the coordinator remembers.
 	AllBranches bool `head:"qiao-all-branches"`
+	// The answer to `writers`, with a line for each branch: a letter and the branch's id, the microseconds since its end,
+	// and its XID. The letter is `o` for open, `r` for rolling back, `c` for committed and `u` for undone.
+	Writers []Writer `head:"qiao-writers"`
+	// The number of microseconds for which the list has every ended branch. It is less than `sinceMicros` if the
+	// coordinator has started later, or has forgotten branches. The key is absent if the node cannot list writers.
+	WritersFor time.Duration `head:"qiao-writers-for"`
+	// Present if the list continues. It is the `after` of the next request.
+	MoreWriters int64 `head:"qiao-more-writers"`
 	Invalid
 }
 
@@ -116,6 +134,9 @@ func (e ReadChecked) Head() Head {
 		protocol.HeadRemembered, flagText(e.Remembered),
 		protocol.HeadMissesBranch, flagText(e.MissesBranch),
 		protocol.HeadAllBranches, flagText(e.AllBranches),
+		protocol.HeadWriters, string(appendWriters(nil, e.Writers)),
+		protocol.HeadWritersFor, numberText(max(e.WritersFor.Microseconds(), 1), e.WritersFor > 0),
+		protocol.HeadMoreWriters, numberText(e.MoreWriters, e.MoreWriters != 0),
 		protocol.HeadQueueFor, strings.Join(rows, ","))
 	if e.WholeForMicros <= 0 {
 		return h
@@ -133,6 +154,12 @@ func ParseReadChecked(h Head) ReadChecked {
 	}
 	if micros, err := strconv.ParseInt(h[protocol.HeadWholeFor], 10, 64); err == nil && micros > 0 {
 		e.WholeForMicros = micros
+	}
+	if writers, ok := parseWriters(h[protocol.HeadWriters]); ok { // Without WritersFor, a damaged list counts as none.
+		micros, _ := parseNumber(h[protocol.HeadWritersFor], 50)
+		e.Writers = writers
+		e.WritersFor = time.Duration(max(micros, 0)) * time.Microsecond
+		e.MoreWriters, _ = parseNumber(h[protocol.HeadMoreWriters], 64)
 	}
 	for text := range strings.FieldsFuncSeq(h[protocol.HeadQueueFor], func(c rune) bool { return c == ',' }) {
 		if row, err := strconv.ParseUint(text, 10, 64); err == nil {

@@ -176,6 +176,7 @@ type Coordinator struct {
 	locks         lockWaits       // the queue of requests that wait for row locks
 	rollbacks     recentRollbacks // the branches that recent rollbacks covered
 	dirty         dirtyRows       // the rows whose uncommitted values were recently discarded
+	writers       writerIndex     // the open and the recently ended branches of each table
 	splits        splitCommits    // the recent commits of which a query may have seen only a part
 	xa            xaCommits       // the XA branches whose commits can affect a query
 	repeatable    repeatableReads // the validation of transactions with repeatable reads
@@ -237,6 +238,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.due.init()
 	c.dirty.init(c.cfg.Clock())
 	c.splits.init(c.cfg.Clock())
+	c.writers.init(c.cfg.Clock())
 	horizon := c.ids.counter.Load()
 	if c.sharesStore() {
 		horizon = math.MaxInt64 // This node knows the reads of no transaction.

@@ -42,6 +42,8 @@ type decisionQuery struct {
 	// forRead is true if the query is the first part of an ext.CheckRead, which does
 	// the same check for the rows of a SELECT.
 	forRead bool
+	// optional is ext.CheckRead.Optional.
+	optional bool
 	// statement is set if the rows count as read by a transaction with repeatable reads.
 	statement string
 	// tablePairs holds the entries of splitCommits under which two XA branches may have fractured the query.
@@ -68,7 +70,7 @@ func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head)
 	}
 	if q.statement != "" && held == nil {
 		// If the application gives up because of this statement's answer, it may have combined that with an outdated read.
-		if invalid := q.c.repeatable.read(q, q.statement, 0 /* age */, &decided); !invalid.Permanent {
+		if invalid := q.c.repeatable.read(q, q.statement, nil /* uses */, 0 /* age */, &decided); !invalid.Permanent {
 			q.c.noteCheck(q.XID, ext.Conflict{Message: invalid.Reason})
 		}
 	}
@@ -191,5 +193,5 @@ func (q *decisionQuery) reasonToYield(ctx context.Context, held *storage.LockHel
 	l := &q.c.locks
 	l.mu.Lock()
 	// stepAndUnlock releases l.mu.
-	return l.stepAndUnlock(lockqueue.AwaitDecision{XID: q.XID, Held: held, Required: q.forRead, Now: q.c.nowMillis()})
+	return l.stepAndUnlock(lockqueue.AwaitDecision{XID: q.XID, Held: held, Required: q.forRead && !q.optional, Now: q.c.nowMillis()})
 }

@@ -127,11 +127,16 @@ func (c *Coordinator) forceTicks(xids []string) {
 func (c *Coordinator) Resume(ctx context.Context) error {
 	d := &c.due
 	parkedCount := 0
+	// Only the first call fills the index. Later the lanes keep it current, and the scan could be older than they are.
+	indexesWriters := c.tracksReads() && !c.writers.loaded.Swap(true)
 	err := c.cfg.Store.Scan(ctx, 0, func(s storage.State) bool {
 		if c.parked.addIfParked(&s) {
 			parkedCount++
 		}
 		c.rememberDatabases(&s)
+		if indexesWriters {
+			c.writers.follow(s.XID, &s, c.cfg.Clock)
+		}
 		if txn.InPhaseTwo(s.Global.Status) && c.mayResume(&s) {
 			d.mu.Lock()
 			d.forced = append(d.forced, s.XID)

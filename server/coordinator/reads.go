@@ -149,9 +149,18 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	if !c.tracksReads() {
 		return lockable(true), nil
 	}
-	if m.XID == "" {
-		// A request without an XID only tests whether this node serves CheckRead.
+	if m.XID == "" && m.ApplicationData == "" {
+		// Such a request only tests whether this node serves CheckRead.
 		return lockable(true), ext.OpCheckRead.Confirm(nil)
+	}
+	read, err := parseRead(m.ApplicationData)
+	if err != nil {
+		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckRead of protocol/EXTENSIONS.md: %v", err)
+	}
+	q.forRead = true
+	q.optional = read.Optional
+	if read.Writers != nil && m.LockKey == "" && len(read.Tables) == 0 {
+		return c.checkWriters(ctx, m, q, read)
 	}
 	switch untracked, err := c.isUntracked(ctx, m.XID); {
 	case err != nil:
@@ -159,14 +168,9 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	case untracked:
 		return lockable(true), nil
 	}
-	read, err := parseRead(m.ApplicationData)
-	if err != nil {
-		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckRead of protocol/EXTENSIONS.md: %v", err)
-	}
 	if repeatable, _ := c.repeatable.status(m.XID); repeatable && !read.Repeatable && m.LockKey != "" {
 		return refusedQuery(protocol.ExceptionLockableCheckFailed, "%s", c.repeatable.refuseUnaware(m.XID, read.Query))
 	}
-	q.forRead = true
 	decided, held, err := q.check(ctx)
 	if err != nil {
 		return c.failedQuery(err)
@@ -197,7 +201,7 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 	if read.Query == "" {
 		return read, errors.New("it has no query")
 	}
-	if len(read.From) > maxReadTables {
+	if len(read.From) > maxReadTables || len(read.Uses) > maxReadTables || read.Writers != nil && len(read.Writers.Tables) > maxReadTables {
 		return read, fmt.Errorf("it has more than %d tables", maxReadTables)
 	}
 	read.Query = strings.Clone(protocol.Truncate(read.Query, ext.MaxQueryText))
@@ -223,6 +227,13 @@ func (c *Coordinator) noteRead(
 ) (checked ext.ReadChecked, _ error) {
 	age := time.Duration(read.AgeMicros) * time.Microsecond
 	clean := free && decided.CleanFor-assumedTransit > age
+	if read.Writers != nil {
+		checked = c.writers.list(m.XID, c.resourcesOf(m), *read.Writers, c.cfg.Clock)
+		// Free rows do not prove a counter or a scan, so the client may yet discard these values.
+		isScan := func(t ext.TableRead) bool { return t.ScannedAt != 0 }
+		clean = clean && (len(checked.Writers) == 0 || len(q.Shared) == 0 && !slices.ContainsFunc(read.Tables, isScan))
+		read.From = slices.DeleteFunc(read.From, func(table string) bool { return !isXATable(table) })
+	}
 	if len(read.Branches) > 0 || (free && len(read.From) > 0) {
 		rows, _ := q.rowKeys() // check has parsed the same keys.
 		hashes := hashesOfRead(rows, q.Shared)
@@ -253,8 +264,12 @@ func (c *Coordinator) noteRead(
 	if len(checked.QueueFor) > 0 {
 		return checked, nil
 	}
-	if read.Repeatable && free {
-		checked.Invalid = c.repeatable.read(q, read.Query, age, decided)
+	switch {
+	case read.Repeatable && len(checked.Writers) > 0:
+		// The client may yet wait for one of the writers, whose commit must not invalidate it. It sends the read again.
+		clean = false
+	case read.Repeatable && free:
+		checked.Invalid = c.repeatable.read(q, read.Query, read.Uses, age, decided)
 		clean = clean && decided.CleanFor > age
 	}
 
@@ -364,6 +379,14 @@ func (c *Coordinator) noteWriter(xid, lockKey string) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.NoteWriter(writer, lockKey, c.ids.counter.Load())
+}
+
+// noteCommitted is like noteWriter for the changes of a branch that commits, or of a writer outside of global transactions.
+func (c *Coordinator) noteCommitted(xid, lockKey, applicationData string) {
+	writer := c.ids.sequenceOf(xid)
+	c.reads.Lock()
+	defer c.reads.Unlock()
+	c.reads.NoteCommit(writer, lockKey, applicationData, c.ids.counter.Load())
 }
 
 // noteCheck records the outcome of a transaction's latest check. conflict is zero after a success.

@@ -89,14 +89,14 @@ func (r *repeatableReads) contended(xid, query string) bool {
 
 // read shortens decided.CleanFor to the time since the last commit of the rows. If that is longer than age, the
 // statement has seen their latest state, and read records them. It returns the reason why the transaction cannot commit.
-func (r *repeatableReads) read(q *decisionQuery, statement string, age time.Duration, decided *ext.Decided) ext.Invalid {
+func (r *repeatableReads) read(q *decisionQuery, statement string, uses map[string][]string, age time.Duration, decided *ext.Decided) ext.Invalid {
 	rows, _ := q.rowKeys() // check has parsed the same keys.
 	hashes := append(hashesOfRead(rows, q.Shared), tableHashesOfRows(rows...)...)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	decided.CleanFor = min(decided.CleanFor, r.commits.since(hashes, r.clock))
 	if decided.CleanFor > age {
-		r.validator.Read(r.ids.sequenceOf(q.XID), strings.Clone(protocol.Truncate(statement, ext.MaxQueryText)), rows, q.Shared)
+		r.validator.Read(r.ids.sequenceOf(q.XID), strings.Clone(protocol.Truncate(statement, ext.MaxQueryText)), rows, q.Shared, uses)
 	}
 	return r.validator.Check(r.ids.sequenceOf(q.XID))
 }
@@ -175,14 +175,28 @@ func (r *repeatableReads) apply(s *storage.State) {
 			r.applyToTables(r.changeBy(s), tables)
 		}
 		hashes := appendChangedRows(nil, b)
+		tables := changedTables(b)
+		for _, table := range tables {
+			hashes = append(hashes, rowHash(table, ext.WholeTable))
+		}
 		r.commits.note(hashes, r.clock)
 		if len(hashes) == 0 || !r.validator.HasRows() {
 			continue
 		}
 		// The readers have resolved the aliases too, but a writer with a new alias may have connected since.
 		for _, resource := range append([]string{b.ResourceID}, r.aliases(b.ResourceID)...) {
+			updated := map[string][]string{}
+			for _, table := range tables {
+				if changed, known := ext.ChangedColumnsOf(b.ApplicationData, table); known && !changed.Inserts {
+					updated[table] = append([]string{}, changed.Updated...)
+				}
+				r.validator.Apply(readset.Change{
+					Row: storage.NewRowKey(resource, table, ext.WholeTable), Updated: updated[table], Writer: change.Writer, Inside: change.Inside,
+				})
+			}
 			_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // The store has accepted the lock key.
 				change.Row = storage.NewRowKey(resource, table, pk)
+				change.Updated = updated[table]
 				_, change.Debit = b.SharedAt(offset)
 				r.validator.Apply(change)
 				return nil

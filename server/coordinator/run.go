@@ -160,6 +160,7 @@ func (l *lane) submit() error {
 		for b := range releasedBranches(r.state, r.folded.next) {
 			c.noteWriter(l.xid, b.LockKey)
 		}
+		l.noteCommittedBranches()
 	}
 	if c.orderedStore != nil && txn.Unawaited(r.state) {
 		if err := c.orderedStore.Enqueue(r.folded.batch, r.onApplied); err == nil {
@@ -171,6 +172,15 @@ func (l *lane) submit() error {
 		return l.submitCommit()
 	}
 	return c.cfg.Store.Submit(r.folded.batch, r.onApplied)
+}
+
+// noteCommittedBranches calls noteCommitted for each branch, if the Batch is the decision to commit.
+func (l *lane) noteCommittedBranches() {
+	if r := &l.run; commits(r.state, r.folded.next) {
+		for b := range releasedBranches(r.state, r.folded.next) {
+			l.c.noteCommitted(l.xid, b.LockKey, b.ApplicationData)
+		}
+	}
 }
 
 // handleStoreResult handles the store's result for the Batch. It returns false if the calls must be decided again from a freshly
@@ -186,6 +196,9 @@ func (l *lane) handleStoreResult(err error) bool {
 	switch {
 	case err == nil:
 		stats.batches.Add(1)
+		if l.c.tracksReads() && releasesLocks(r.folded.batch) {
+			l.noteCommittedBranches() // A scan that began during the write has still seen the old values.
+		}
 		r.state = r.folded.next
 		r.maybeStale = false
 		l.runEffects()
@@ -372,6 +385,9 @@ func (f *folded) dropObsoleteSends(status protocol.GlobalStatus) {
 // caused them must be durable, or be queued by acknowledgeBeginEarly.
 func (l *lane) runEffects() {
 	f := &l.run.folded
+	if l.c.tracksReads() {
+		l.c.writers.follow(l.xid, f.next, l.c.cfg.Clock)
+	}
 	wakesLockWaiters := releasesLocks(f.batch)
 	if f.batch != nil || f.next.Finished() {
 		l.c.trackFailure(l.xid, f.next)

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"hash/maphash"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -71,7 +72,11 @@ func tableHashesOfRows(rows ...storage.RowKey) (hashes []uint64) {
 }
 
 // xaTable is the name under which splitCommits knows the changes of a database's XA branches.
-func xaTable(resource string) string { return "XA branch on " + resource }
+func xaTable(resource string) string { return xaTablePrefix + resource }
+
+const xaTablePrefix = "XA branch on "
+
+func isXATable(name string) bool { return strings.HasPrefix(name, xaTablePrefix) }
 
 func changesUnderXA(b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA && b.Status != protocol.BranchPhaseOneFailed && b.Status != protocol.BranchPhaseOneRDONLY &&

@@ -42,6 +42,7 @@ type Memory struct {
 	bytes, maxBytes int
 
 	writers   writerLog
+	cells     cellLog
 	predictor savePredictor
 }
 
@@ -77,6 +78,10 @@ type transaction struct {
 	lookups  map[rowKey]lookup
 	branches map[int64]*branchUndo
 	setEdits map[string]setEdit
+	// scans holds the columns of queries whose rows are unknown. reloaded holds the rows of which a save was refused
+	// because of a scan, and which the application therefore has to load again.
+	scans    map[scannedColumn]scan
+	reloaded map[rowKey]bool
 }
 
 // lookup is the result of a query's search for one key.
@@ -161,6 +166,9 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	bytesBefore := t.bytes
 	for _, table := range read.Tables {
 		m.noteTable(t, table.Table)
+		if table.ScannedAt != 0 {
+			m.noteScan(t, read.Query, table, max(table.ScannedAt, c.Transaction))
+		}
 		for _, values := range table.Rows { // values has the row's fingerprint, followed by the fingerprints of its columns.
 			key, r := findByAlias(t.rows, c, values[0])
 			if r == nil {
@@ -208,6 +216,7 @@ func (m *Memory) getOrCreate(number int64) *transaction {
 		t = &transaction{
 			tables: map[string]bool{}, rows: map[rowKey]*row{}, lookups: map[rowKey]lookup{},
 			branches: map[int64]*branchUndo{}, setEdits: map[string]setEdit{},
+			scans: map[scannedColumn]scan{}, reloaded: map[rowKey]bool{},
 		}
 		m.transactions[number] = t
 		m.grow(t, transactionBytes)
@@ -280,7 +289,11 @@ func (r *row) noteOriginal(names []string, values []uint64) (added int) {
 	return added
 }
 
+// column returns a column's entry, or nil. r may be nil.
 func (r *row) column(name string) *column {
+	if r == nil {
+		return nil
+	}
 	for i := range r.columns {
 		if r.columns[i].name == name {
 			return &r.columns[i]

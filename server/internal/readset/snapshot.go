@@ -32,6 +32,12 @@ type savedTransaction struct {
 	Lookups    []savedLookup
 	Branches   []savedBranch
 	SetEdits   []savedSetEdit
+	Scans      []savedScan
+}
+
+type savedScan struct {
+	Table, Column, Query string
+	At                   int64
 }
 
 type savedRow struct {
@@ -145,6 +151,9 @@ func (t *transaction) save(number int64) savedTransaction {
 	for table, edit := range t.setEdits {
 		saved.SetEdits = append(saved.SetEdits, savedSetEdit{table, edit.reason, ids[edit.insertedBy], ids[edit.removedBy]})
 	}
+	for key, s := range t.scans {
+		saved.Scans = append(saved.Scans, savedScan{key.table, key.column, s.query, s.at})
+	}
 	return saved
 }
 
@@ -196,6 +205,9 @@ func (t *transaction) restore(saved savedTransaction) {
 	}
 	for _, e := range saved.SetEdits {
 		t.setEdits[e.Table] = setEdit{t.branches[e.InsertedBy], t.branches[e.RemovedBy], e.Reason}
+	}
+	for _, s := range saved.Scans {
+		t.scans[scannedColumn{s.Table, s.Column}] = scan{s.Query, s.At}
 	}
 }
 
@@ -259,7 +271,7 @@ func (v *Validator) Restore(readers []ReaderSnapshot) {
 	for _, saved := range readers {
 		v.Begin(saved.Transaction, 0 /* retryOf */)
 		for _, w := range saved.Watches {
-			v.Read(saved.Transaction, w.Query, []storage.RowKey{w.Row}, map[storage.RowKey]bool{w.Row: w.IgnoresDebits})
+			v.Read(saved.Transaction, w.Query, []storage.RowKey{w.Row}, map[storage.RowKey]bool{w.Row: w.IgnoresDebits}, nil /* uses */)
 		}
 		if r := v.readers[saved.Transaction]; r != nil { // Otherwise it was evicted.
 			r.invalid = cmp.Or(r.invalid, saved.Invalid)

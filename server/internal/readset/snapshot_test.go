@@ -92,10 +92,10 @@ func TestASuccessorValidatesRepeatableReads(t *testing.T) {
 	for transaction := range int64(4) {
 		v.Begin(transaction+1, 0)
 	}
-	v.Read(1, "outdated", rows[:1], nil)
-	v.Read(2, "no counter", rows[1:2], map[storage.RowKey]bool{rows[1]: true})
-	v.Read(3, "balance", rows[1:2], nil)
-	v.Read(4, "in a missing part", rows[2:], nil)
+	v.Read(1, "outdated", rows[:1], nil, nil)
+	v.Read(2, "no counter", rows[1:2], map[storage.RowKey]bool{rows[1]: true}, nil)
+	v.Read(3, "balance", rows[1:2], nil, nil)
+	v.Read(4, "in a missing part", rows[2:], nil, nil)
 	v.Apply(Change{Row: rows[0]})
 
 	next := NewValidator(1 << 20)
@@ -112,11 +112,12 @@ func TestASuccessorValidatesRepeatableReads(t *testing.T) {
 	assert.Contains(t, next.Check(3).Reason, "[balance]")
 }
 
-// A field that a snapshot lacks could let a successor accept a stale write.
+// A field that a snapshot lacks could let a successor accept a stale write. Without transaction.reloaded and
+// watch.columns, it only refuses more.
 func TestTheSnapshotHasBeenComparedWithEveryField(t *testing.T) {
 	for value, fields := range map[reflect.Type]int{
-		reflect.TypeFor[transaction](): 7, reflect.TypeFor[row](): 5, reflect.TypeFor[column](): 8, reflect.TypeFor[lookup](): 2,
-		reflect.TypeFor[branchUndo](): 5, reflect.TypeFor[setEdit](): 3, reflect.TypeFor[reader](): 5, reflect.TypeFor[watch](): 3,
+		reflect.TypeFor[transaction](): 9, reflect.TypeFor[row](): 5, reflect.TypeFor[column](): 8, reflect.TypeFor[lookup](): 2,
+		reflect.TypeFor[branchUndo](): 5, reflect.TypeFor[setEdit](): 3, reflect.TypeFor[reader](): 5, reflect.TypeFor[watch](): 4,
 	} {
 		assert.Equal(t, fields, value.NumField(), "add the new field of %v to snapshot.go, and raise the version of the bequest", value)
 	}

@@ -42,6 +42,22 @@ type watch struct {
 	query string
 	// ignoresDebits is true if the query has used none of the row's counters.
 	ignoresDebits bool
+	// columns lists the columns that the query has used. nil stands for all.
+	columns []string
+}
+
+// covers reports whether w notices every change that other would.
+func (w watch) covers(other watch) bool {
+	isUnwatched := func(column string) bool { return !slices.Contains(w.columns, column) }
+	hasColumns := w.columns == nil || other.columns != nil && !slices.ContainsFunc(other.columns, isUnwatched)
+	return w.reader == other.reader && (!w.ignoresDebits || other.ignoresDebits) && hasColumns
+}
+
+// ignores reports whether a change cannot affect the query.
+func (w watch) ignores(c Change) bool {
+	isWatched := func(column string) bool { return slices.Contains(w.columns, column) }
+	otherColumns := c.Updated != nil && w.columns != nil && !slices.ContainsFunc(c.Updated, isWatched)
+	return w.transaction == c.Writer || (c.Debit && w.ignoresDebits) || otherColumns
 }
 
 // Change describes a change of one row that is about to commit.
@@ -49,6 +65,8 @@ type Change struct {
 	Row storage.RowKey
 	// Debit is true if only counters have changed.
 	Debit bool
+	// Updated lists the columns that may have changed. It is nil if they are unknown, or the row may have come or gone.
+	Updated []string
 	// Writer is the changing transaction, and Inside is the suspended transaction in which it runs. Both may be 0.
 	Writer, Inside int64
 }
@@ -113,28 +131,34 @@ func (v *Validator) Contended(transaction int64, query string) bool {
 	return r != nil && slices.Contains(r.contended, xxhash.Sum64String(query))
 }
 
-// Read records that a query has seen the latest committed state of the rows, which need not exist.
-func (v *Validator) Read(transaction int64, query string, rows []storage.RowKey, ignoresDebits map[storage.RowKey]bool) {
+// Read records that a query has seen the latest committed state of the rows, which need not exist. uses is
+// ext.CheckRead.Uses.
+func (v *Validator) Read(transaction int64, query string, rows []storage.RowKey, ignoresDebits map[storage.RowKey]bool, uses map[string][]string) {
 	r := v.readers[transaction]
 	if r == nil || r.invalid.Reason != "" {
 		return
 	}
 	added := 0
 	for _, row := range rows {
-		covers := func(w watch) bool { return w.reader == r && (!w.ignoresDebits || ignoresDebits[row]) }
-		if slices.ContainsFunc(v.watches[row], covers) {
+		_, table, _ := row.Split()
+		wanted := watch{r, query, ignoresDebits[row], uses[table]}
+		if slices.ContainsFunc(v.watches[row], func(w watch) bool { return w.covers(wanted) }) {
 			continue
 		}
 		row = storage.RowKey(strings.Clone(string(row))) // The keys of a request share their memory.
-		v.watches[row] = append(v.watches[row], watch{r, query, ignoresDebits[row]})
+		v.watches[row] = append(v.watches[row], wanted)
 		r.rows = append(r.rows, row)
 		added += watchBytes + len(row)
 	}
 	if added == 0 {
 		return
 	}
-	r.bytes += added + len(query)
-	v.bytes += added + len(query)
+	added += len(query)
+	for _, columns := range uses {
+		added += len(columns) * columnBytes
+	}
+	r.bytes += added
+	v.bytes += added
 	if r.bytes > v.maxBytes/2 {
 		r.invalid = tooManyReads
 		v.dropRows(r)
@@ -145,7 +169,7 @@ func (v *Validator) Read(transaction int64, query string, rows []storage.RowKey,
 // Apply invalidates the other transactions that have read the changed row.
 func (v *Validator) Apply(c Change) {
 	for _, w := range v.watches[c.Row] {
-		if w.transaction == c.Writer || (c.Debit && w.ignoresDebits) {
+		if w.ignores(c) {
 			continue
 		}
 		if hash := xxhash.Sum64String(w.query); len(w.contended) < maxContendedQueries && !slices.Contains(w.contended, hash) {
@@ -169,8 +193,11 @@ func (v *Validator) ApplyToAll(c Change, mayHaveChanged func(storage.RowKey) boo
 
 func (w watch) describe(c Change) ext.Invalid {
 	resource, table, pk := c.Row.Split()
-	text := fmt.Sprintf("row %.100s:%.100s of %.200s has changed since this transaction read it with [%s]",
-		table, pk, protocol.HideCredentials(resource), w.query)
+	changed := fmt.Sprintf("row %.100s:%.100s", table, pk)
+	if pk == ext.WholeTable {
+		changed = fmt.Sprintf("table %.100s", table)
+	}
+	text := fmt.Sprintf("%s of %.200s has changed since this transaction read it with [%s]", changed, protocol.HideCredentials(resource), w.query)
 	if c.Inside == w.transaction {
 		return ext.Invalid{Reason: text + ", because of its own inner transaction; run that before the query" + dirtyRemedy, Permanent: true}
 	}

@@ -22,10 +22,10 @@ func TestAChangeInvalidatesTheOtherReadersOfItsRow(t *testing.T) {
 	for transaction := range int64(4) {
 		v.Begin(transaction+1, 0)
 	}
-	v.Read(1, "the writer's", rows, nil)
-	v.Read(2, "balance", rows, nil)
-	v.Read(3, "another row", rows[1:], nil)
-	v.Read(4, "no counter", rows, map[storage.RowKey]bool{rows[0]: true})
+	v.Read(1, "the writer's", rows, nil, nil)
+	v.Read(2, "balance", rows, nil, nil)
+	v.Read(3, "another row", rows[1:], nil, nil)
+	v.Read(4, "no counter", rows, map[storage.RowKey]bool{rows[0]: true}, nil)
 	v.Apply(Change{Row: rows[0], Debit: true, Writer: 1})
 	assert.Empty(t, v.Check(1).Reason+v.Check(3).Reason+v.Check(4).Reason)
 	assert.Contains(t, v.Check(2).Reason, "row account:0 of db has changed since this transaction read it with [balance]")
@@ -44,7 +44,7 @@ func TestAFullValidatorRefusesItsLargestTransactions(t *testing.T) {
 	sizes := []int{1, 1000, 250, 200, 200}
 	for i, size := range sizes {
 		v.Begin(int64(i+1), 0)
-		v.Read(int64(i+1), "query", accountRows(size), nil)
+		v.Read(int64(i+1), "query", accountRows(size), nil, nil)
 		assert.LessOrEqual(t, v.bytes, limit)
 	}
 	assert.Zero(t, v.Check(1))

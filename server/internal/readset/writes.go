@@ -139,6 +139,12 @@ func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 	if stale := k.checkSetEdit(w, r != nil); stale != nil {
 		return stale
 	}
+	if stale := k.checkScans(w, key, r); stale != nil {
+		if r != nil {
+			k.refused = append(k.refused, r)
+		}
+		return stale
+	}
 	if r == nil { // The transaction has not read this row.
 		return nil
 	}
@@ -180,7 +186,7 @@ func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 		}
 	}
 	overwritesUnread := slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool {
-		return c.Overwrites && (r == nil || r.column(c.Name) == nil || r.column(c.Name).original)
+		return c.Overwrites && (r.column(c.Name) == nil || r.column(c.Name).original)
 	})
 	for _, fingerprint := range w.KeysBefore {
 		_, l := findByAlias(k.tx.lookups, k.caller, fingerprint)
