@@ -27,6 +27,7 @@ type coordinator struct {
 	locks     map[string]string // resource, table and key to XID
 	branches  map[string][]rm.Branch
 	keys      map[int64]string // branch to its lock key
+	writers   []writer         // the branches that have changed rows, in the order of their registration
 	reports   []rm.Report
 	asked     []rm.Registration // all registration requests, including refused ones
 	failFast  bool
@@ -40,6 +41,21 @@ type coordinator struct {
 	registered func()
 }
 
+// writer is a branch that has changed the tables of its lock key.
+type writer struct {
+	ext.Writer
+	resourceID, lockKey string
+	endedAt             time.Time
+}
+
+// changes reports whether w has changed one of the tables, or any table if there are none.
+func (w writer) changes(resourceID string, tables []string) bool {
+	return w.resourceID == resourceID && slices.ContainsFunc(strings.Split(w.lockKey, ";"), func(group string) bool {
+		changed, _, _ := strings.Cut(group, ":")
+		return len(tables) == 0 || slices.ContainsFunc(tables, func(table string) bool { return strings.EqualFold(table, changed) })
+	})
+}
+
 func newCoordinator(t testing.TB) *coordinator {
 	return &coordinator{t: t, resources: map[string]rm.Resource{}, locks: map[string]string{}, branches: map[string][]rm.Branch{}, keys: map[int64]string{}}
 }
@@ -51,6 +67,7 @@ func (c *coordinator) forget() {
 	c.locks = map[string]string{}
 	c.branches = map[string][]rm.Branch{}
 	c.keys = map[int64]string{}
+	c.writers = nil
 	c.reports = nil
 	c.asked = nil
 	c.failFast = false
@@ -89,6 +106,9 @@ func (c *coordinator) RegisterBranch(ctx context.Context, r rm.Registration) (in
 	}
 	c.nextID++
 	c.keys[c.nextID] = r.LockKey
+	if !ext.LocksOnly(r.ApplicationData) {
+		c.writers = append(c.writers, writer{ext.Writer{XID: r.XID, Branch: c.nextID, State: ext.WriterOpen}, r.ResourceID, r.LockKey, time.Time{}})
+	}
 	c.branches[r.XID] = append(c.branches[r.XID], rm.Branch{XID: r.XID, ID: c.nextID, Type: r.Type, ResourceID: r.ResourceID, ApplicationData: r.ApplicationData})
 	return c.nextID, nil
 }
@@ -111,12 +131,29 @@ func (c *coordinator) CheckLocks(ctx context.Context, xid string, _ protocol.Bra
 
 func (c *coordinator) TracksReads(context.Context) (bool, error) { return true, nil }
 
-// CheckRead reports whether another transaction holds a row that a query has read.
-func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, _ ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+// CheckRead reports whether another transaction holds a row that a query has read, and lists the writers of its tables.
+func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	decided := ext.Decided{Cursor: 1, CleanFor: min(time.Since(c.releasedAt), time.Hour)}
-	return decided, ext.ReadChecked{Remembered: true}, cmp.Or(ctx.Err(), c.conflict(xid, resourceID, lockKey))
+	checked := ext.ReadChecked{Remembered: true}
+	conflict := c.conflict(xid, resourceID, lockKey)
+	if q := read.Writers; q != nil {
+		checked.WritersFor = max(time.Duration(q.SinceMicros)*time.Microsecond, 1)
+		for _, w := range c.writers {
+			if w.State.Ended() {
+				w.EndedAgo = time.Since(w.endedAt)
+			}
+			switch {
+			case w.XID == xid || w.EndedAgo > checked.WritersFor || !w.changes(resourceID, q.Tables):
+			case w.XID == q.Await && !w.State.Ended():
+				conflict = &rm.LockConflict{Holder: w.XID, FailFast: c.failFast, Message: w.lockKey}
+			default:
+				checked.Writers = append(checked.Writers, w.Writer)
+			}
+		}
+	}
+	return decided, checked, cmp.Or(ctx.Err(), conflict)
 }
 
 // CheckWrites accepts every write. The tests of lost updates use a real coordinator.
@@ -161,10 +198,18 @@ func (c *coordinator) hold(xid, resourceID, lockKey string) {
 	}
 }
 
-func (c *coordinator) release(xid string) {
+// release frees a transaction's locks, as its commit does.
+func (c *coordinator) release(xid string) { c.end(xid, ext.WriterCommitted) }
+
+func (c *coordinator) end(xid string, outcome ext.WriterState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.releasedAt = time.Now()
+	for i, w := range c.writers {
+		if w.XID == xid && !w.State.Ended() {
+			c.writers[i].State, c.writers[i].endedAt = outcome, c.releasedAt
+		}
+	}
 	for key, holder := range c.locks {
 		if holder == xid {
 			delete(c.locks, key)
@@ -236,5 +281,5 @@ func (c *coordinator) rollback(xid string) {
 		require.NoError(c.t, err)
 		require.Equal(c.t, protocol.BranchPhaseTwoRollbacked, status)
 	}
-	c.release(xid)
+	c.end(xid, ext.WriterUndone)
 }

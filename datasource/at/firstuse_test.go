@@ -53,7 +53,8 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 		serial := 0
 		for _, privileges := range []string{"ALL", "SELECT, INSERT, UPDATE, DELETE"} {
 			connector, w := e.countedUser(privileges)
-			for _, statement := range []string{"UPDATE goods SET n = " + arg + " WHERE id = 1", "INSERT INTO orders VALUES (" + arg + ", 1)"} {
+			// The INSERT also reads the schema of its parent table.
+			for statement, limit := range map[string]int64{"UPDATE goods SET n = " + arg + " WHERE id = 1": 14, "INSERT INTO orders VALUES (" + arg + ", 1)": 19} {
 				var service *env
 				transact := func() {
 					ctx, x := service.global()
@@ -65,7 +66,7 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 					require.NoError(t, err)
 					require.NoError(t, tx.Commit())
 				}
-				first := w.leastRoundTrips(14, func() {
+				first := w.leastRoundTrips(limit, func() {
 					if service != nil {
 						require.NoError(t, service.db.Close())
 					}
@@ -74,7 +75,7 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 				}, transact)
 				later := w.leastRoundTrips(2, func() {}, transact)
 				t.Logf("%d round trips, then %d, for %s with %s", first, later, statement, privileges)
-				require.LessOrEqual(t, first, int64(14))
+				require.LessOrEqual(t, first, limit)
 				require.EqualValues(t, 2, later)
 				require.NoError(t, service.db.Close())
 			}

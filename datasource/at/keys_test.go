@@ -105,7 +105,7 @@ func TestAUniqueIndexAsTheKey(t *testing.T) {
 		e.exec(local, "INSERT INTO link (a, b, c) SELECT MAX(a) + 1, 1, 9 FROM link")
 		e.run("CREATE VIEW part AS SELECT c FROM link")
 		if e.dialect != schema.SQLite {
-			e.exec(other, "SELECT c FROM part FOR UPDATE")
+			e.fails(other, rm.ErrLockConflict, "SELECT c FROM part FOR UPDATE")
 		}
 		e.tc.rollback(x)
 		assert.Equal(t, "1|1\n5|2\n6|9\n", e.dump("SELECT a, c FROM link ORDER BY a"))

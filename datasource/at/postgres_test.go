@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -181,7 +182,7 @@ func TestAFailureWhileReadingAbortsTheTransaction(t *testing.T) {
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE stock SET n = 11 WHERE id = 1")
 	require.NoError(t, err)
-	rows, err := tx.QueryContext(ctx, "SELECT 1 / (3 - id) FROM stock ORDER BY id")
+	rows, err := tx.QueryContext(sqlctx.AllowDirty(ctx), "SELECT 1 / (3 - id) FROM stock ORDER BY id") // not buffered
 	require.NoError(t, err)
 	for rows.Next() {
 	}

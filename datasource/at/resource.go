@@ -45,9 +45,6 @@ type Resource struct {
 	// sampleConn is a closed driver connection. While a database/sql connection has no physical connection, sampleConn stands
 	// in, to show the driver's optional interfaces and to convert arguments.
 	sampleConn driver.Conn
-	// spares holds the connections that WithSpare lends, on which an application's
-	// query can run outside of its local transaction's snapshot.
-	spares *sidepool.Pool
 	// phaseTwoPool holds the connections of phase two.
 	phaseTwoPool  *sidepool.Pool
 	rollbacks     *rollback.Runner
@@ -136,7 +133,7 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 	}
 
 	pool := sidepool.New(inner, d, sidepool.Options{Budget: budget, Synced: true, Displaces: source.Side, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
-	spares := sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, AsApplication: true})
+	source.Spares = sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, AsApplication: true})
 	return &Resource{
 		cfg:           cfg,
 		source:        source,
@@ -144,7 +141,6 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		conns:         &connPool{watch: source.Watch},
 		budget:        budget,
 		phaseTwoPool:  pool,
-		spares:        spares,
 		serverWatcher: new(failover.Watcher),
 	}
 }
@@ -328,5 +324,5 @@ func (r *Resource) close() error {
 		r.rollbacks.Close()
 		closing.Wait()
 	}
-	return errors.Join(r.source.Side.Close(), r.spares.Close(), r.phaseTwoPool.Close())
+	return errors.Join(r.source.Side.Close(), r.source.Spares.Close(), r.phaseTwoPool.Close())
 }

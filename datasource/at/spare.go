@@ -11,12 +11,9 @@ import (
 
 var _ exec.Sparer = (*innerConn)(nil)
 
-// WithSpare implements exec.Sparer. It calls work with a spare connection: a separate connection that has the
-// application's settings. Under the safeguard CommittedReads, queries must
-// return only values of committed global transactions. A query runs on a spare
-// connection when it needs newer rows than its local transaction's snapshot shows.
+// WithSpare implements exec.Sparer.
 func (c *innerConn) WithSpare(ctx context.Context, work func(exec.Driver) error) error {
-	return c.res.spares.Try(ctx, func(s dialect.Session) error {
+	return c.res.source.Spares.Try(ctx, func(s dialect.Session) error {
 		return s.(*sidepool.Session).Raw(func(raw any) error {
 			// Wrap the borrowed driver connection for this call only. If the
 			// application ran a prepared statement, the query is prepared here too.

@@ -150,6 +150,29 @@ func TestCaseInsensitiveKeysAreAlsoLockedFolded(t *testing.T) {
 	assert.Equal(t, "t:Ab ,ab", l.String())
 }
 
+func TestKeysWithAccentsAreAlsoLockedWithoutThem(t *testing.T) {
+	table, img := keyed("t", "Zürich", "한국")
+	table.Columns[0].CaseInsensitive = true
+	var l Locks
+	require.NoError(t, l.Add(table, img))
+	assert.Equal(t, "t:Zürich,zürich,zurich,한국", l.String())
+}
+
+func TestTruncateDropsTheLocksAfterAMark(t *testing.T) {
+	var l, want Locks
+	for i := range 2 * maxLinearKeys {
+		require.NoError(t, l.Add(keyed("t", int64(i))))
+		require.NoError(t, want.Add(keyed("t", int64(i))))
+	}
+	mark := l.Mark()
+	require.NoError(t, l.Add(keyed("t", "a", "b")))
+	require.NoError(t, l.Add(keyed("u", "a")))
+	l.Truncate(mark)
+	require.NoError(t, l.Add(keyed("t", "b")))
+	require.NoError(t, want.Add(keyed("t", "b")))
+	assert.Equal(t, want.String(), l.String())
+}
+
 func TestKeysWithSeparatorsLockOneOfJavasPieces(t *testing.T) {
 	for key, want := range map[string]string{
 		"red,XL": "t:red", "a, b,": "t: b", "   ,a": "t:a", "a;long": "t:a", "a:b;c:d": "t:a:b",

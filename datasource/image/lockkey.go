@@ -9,6 +9,8 @@ import (
 	"time"
 	"unicode"
 
+	"golang.org/x/text/unicode/norm"
+
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
@@ -185,6 +187,35 @@ func (l *Locks) Without(others *Locks) Locks {
 	return rest
 }
 
+// LocksMark identifies the locks that a Locks had at some moment.
+type LocksMark []int
+
+// Mark returns the current state, for Truncate.
+func (l *Locks) Mark() LocksMark {
+	mark := make(LocksMark, len(l.tables))
+	for i, t := range l.tables {
+		mark[i] = len(t.keys)
+	}
+	return mark
+}
+
+// Truncate drops the locks that were added after the mark.
+func (l *Locks) Truncate(mark LocksMark) {
+	for i := range l.tables {
+		t, kept := &l.tables[i], 0
+		if i < len(mark) {
+			kept = mark[i]
+		}
+		for _, key := range t.keys[kept:] {
+			delete(t.seen, key)
+			l.count--
+			l.bytes -= len(key) + len(",")
+		}
+		t.keys = t.keys[:kept]
+	}
+	l.tables = l.tables[:len(mark)]
+}
+
 // Size returns the number of locks, and the total length of their keys in bytes.
 func (l *Locks) Size() (locks, bytes int) { return l.count, l.bytes }
 
@@ -240,8 +271,7 @@ var ErrUnlockable = errors.New("AT cannot lock the table's rows; rename the tabl
 //
 // Java treats 'A' and 'a' as different rows, even if the column's collation treats them as equal. For such columns a
 // normalized spelling is locked as well, so that deleting 'A' conflicts with inserting 'a'. Trailing spaces and
-// trailing zeros are handled in the same way. Other equivalences of collations, such as accents or ß and ss, are not
-// covered.
+// trailing zeros are handled in the same way. A key with accents is locked a third time, without them.
 func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, error) {
 	key, err := row.Key(t)
 	if err != nil {
@@ -250,6 +280,7 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 	key = javaOrder(key)
 	exact := make([]string, len(key))
 	folded := make([]string, len(key))
+	unaccented := make([]string, len(key))
 	for i, f := range key {
 		c, _ := t.Column(f.Name)
 		value := asJavaLocks(c, f.Value)
@@ -270,11 +301,15 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 		case number != "" && c.Cast == "numeric": // PostgreSQL stores 5.00 with its zeros, but it equals 5
 			folded[i] = KeyText(Decimal(plainDecimal(string(number))))
 		}
+		unaccented[i] = folded[i]
+		if c.CaseInsensitive {
+			if plain := norm.NFC.String(foldText(folded[i])); len(plain) <= len(text) { // A longer key might not fit the store.
+				unaccented[i] = plain
+			}
+		}
 	}
-	text := strings.Join(exact, "_")
-	keys = append(keys, text)
-	if other := strings.Join(folded, "_"); other != text {
-		keys = append(keys, other)
+	for _, spelling := range slices.CompactFunc([][]string{exact, folded, unaccented}, slices.Equal) {
+		keys = append(keys, strings.Join(spelling, "_"))
 	}
 	return keys, nil
 }

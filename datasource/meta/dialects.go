@@ -27,6 +27,8 @@ type catalogue struct {
 	explainsWrites bool
 	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, tableName) ([][]any, error)
+	// anyView returns the defining query of any view, and "true" if it applies the policies of its caller.
+	anyView func(context.Context, Queryer, tableName) ([][]any, error)
 	// readFunction reads the functions with a given name, and readRelation the calls that reading a view or table makes.
 	readFunction, readRelation func(context.Context, Queryer, sqlparse.Call) (Function, error)
 	// readOnlyRemedy tells the user how to declare that a function does not write.
@@ -62,16 +64,16 @@ var catalogues = map[schema.Dialect]catalogue{
 		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery,
 		readOnlyRemedy: "if it only reads, or gives out numbers, declare it READS SQL DATA",
 		bodiesQuery:    mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable, versionsQuery: mysqlFunctionVersions,
-		routineBodiesQuery: mysqlRoutineBodies, resolvesInOwnSchema: true,
+		routineBodiesQuery: mysqlRoutineBodies, resolvesInOwnSchema: true, anyView: readAnyMySQLView,
 	},
 	schema.PostgreSQL: {
 		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView,
 		readFunction: readPostgresFunction, readRelation: readPostgresRelation, readOnlyRemedy: "if it only reads, declare it STABLE",
 		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, expressionsQuery: postgresExpressionsQuery,
 		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
-		routineBodiesQuery: postgresRoutineBodies,
+		routineBodiesQuery: postgresRoutineBodies, anyView: readAnyPostgresView,
 	},
-	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
+	schema.SQLite: {readTable: readSQLite, anyView: readAnySQLiteView, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }
 
 // newCatalogue returns the catalogue for one Cache.

@@ -19,7 +19,7 @@ const (
 		WHERE c.hidden > 1 AND m.type = 'table' AND m.name = ?1`
 )
 
-// readDependents fills in t.Dependents. args identify the table.
+// readDependents fills in t.Dependents and t.Expressions. args identify the table.
 func readDependents(ctx context.Context, conn Queryer, t *schema.Table, query string, args ...any) error {
 	if !slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Generated }) {
 		return nil
@@ -38,8 +38,12 @@ func readDependents(ctx context.Context, conn Queryer, t *schema.Table, query st
 		}
 		if query == sqliteExpressions {
 			expressions[name] = sqliteExpressionOf(name, expressions[name])
+		} else if query == mysqlExpressions {
+			expressions[name] = unescapedExpression(expressions[name])
 		}
 	}
+
+	t.Expressions = expressions
 
 	dependents := map[string][]string{}
 	for _, source := range t.Columns {

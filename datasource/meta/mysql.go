@@ -46,6 +46,7 @@ func (m *mysqlReader) prefetchQueries(n tableName) []request {
 	return slices.Concat([]request{
 		{mysqlTableQuery + noLimit, args}, {mysqlKeyQuery + noLimit, args}, {mysqlColumnQuery + noLimit, args},
 		{mysqlUniqueQuery + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
+		{mysqlParentsQuery + noLimit, args},
 	}, m.everywhere.prefetchQueries(n), grantQueries(n.schema))
 }
 
@@ -83,6 +84,12 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 	}
 	t.Unique, err = readUniqueKeys(ctx, conn, mysqlUniqueQuery, append(tableArgs(n), tableArgs(n)...)...)
 	if err != nil {
+		return nil, err
+	}
+	if err := readMySQLIndexedExpressions(ctx, conn, n, t); err != nil {
+		return nil, err
+	}
+	if err := readParents(ctx, conn, mysqlParentsQuery, t, tableArgs(n)...); err != nil {
 		return nil, err
 	}
 	adoptKey(t, t.Unique)

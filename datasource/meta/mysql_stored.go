@@ -100,6 +100,11 @@ func callsUnlistedFunction(ctx context.Context, conn Queryer, query string, call
 	return false, nil
 }
 
+// readAnyMySQLView implements catalogue.anyView.
+func readAnyMySQLView(ctx context.Context, conn Queryer, n tableName) ([][]any, error) {
+	return conn.Query(ctx, `SELECT view_definition, 'false' FROM information_schema.views`+inTable+noLimit, tableArgs(n)...)
+}
+
 // readMySQLView implements catalogue.view: it returns the defining query of an updatable view.
 func readMySQLView(ctx context.Context, conn Queryer, n tableName) ([][]any, error) {
 	return conn.Query(ctx, `SELECT view_definition FROM information_schema.views`+inTable+` AND is_updatable = 'YES'`, tableArgs(n)...)

@@ -94,8 +94,10 @@ func TestVectorsAreBytes(t *testing.T) {
 func TestMySQLColumnProperties(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		integer, unsigned := "int(11)", "int(10) unsigned"
+		expressions := map[string]string{"twice": "`qty` * 2", "half": "`qty` / 2"}
 		if server.Name == "MySQL" { // MySQL shows no display width from 8.0.19 on
 			integer, unsigned = "int", "int unsigned"
+			expressions = map[string]string{"twice": "(`qty` * 2)", "half": "(`qty` / 2)"}
 		}
 		db := openMySQL(t, server, `CREATE TABLE Orders (
 		b VARCHAR(10) COLLATE utf8mb4_bin, a VARCHAR(10) COLLATE utf8mb4_general_ci, id INT UNSIGNED AUTO_INCREMENT,
@@ -105,8 +107,9 @@ func TestMySQLColumnProperties(t *testing.T) {
 		table, err := meta.New(schema.MySQL).Table(t.Context(), db, "", "Orders")
 		require.NoError(t, err)
 		assert.Equal(t, &schema.Table{
-			Name:       "Orders",
-			Dependents: map[string][]string{"qty": {"twice", "half"}},
+			Name:        "Orders",
+			Dependents:  map[string][]string{"qty": {"twice", "half"}},
+			Expressions: expressions,
 			Columns: []schema.Column{
 				{Name: "b", JDBCType: 12, DatabaseType: "varchar(10)"},
 				{Name: "a", JDBCType: 12, DatabaseType: "varchar(10)", CaseInsensitive: true},

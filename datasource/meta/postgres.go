@@ -15,7 +15,7 @@ func postgresPrefetchQueries(quoted, oid string) []request {
 	reads := []request{{postgresTableQuery, []any{quoted}}, {postgresRightsQuery, []any{quoted}}}
 	for _, query := range []string{
 		postgresColumnQuery, postgresKeyQuery, postgresUniqueQuery, postgresReferencesQuery, postgresNotValidQuery, postgresPolicyQuery,
-		postgresTriggerQuery, postgresRuleQuery, postgresExpressionsQuery,
+		postgresTriggerQuery, postgresRuleQuery, postgresExpressionsQuery, postgresParentsQuery,
 	} {
 		reads = append(reads, request{query, []any{oid}})
 	}
@@ -50,8 +50,7 @@ func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table
 			t.Hazards = append(t.Hazards, unknownTypeHazards(t, c)...)
 		}
 	}
-	t.Unique, err = readUniqueKeys(ctx, conn, postgresUniqueQuery, postgresOID(t))
-	if err != nil {
+	if err := readPostgresUniqueKeys(ctx, conn, t); err != nil {
 		return nil, err
 	}
 	if err := adoptPostgresKey(ctx, conn, t); err != nil {
@@ -59,6 +58,9 @@ func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table
 	}
 	t.References, err = readReferences(ctx, conn, postgresReferencesQuery, t, postgresOID(t))
 	if err != nil {
+		return nil, err
+	}
+	if err := readParents(ctx, conn, postgresParentsQuery, t, postgresOID(t)); err != nil {
 		return nil, err
 	}
 	t.Unproven, err = readNotValidConstraints(ctx, conn, t)
@@ -83,11 +85,11 @@ var postgresUnusableKinds = map[string]string{
 }
 
 // postgresTableQuery returns a relation's OID, name, schema, kind and persistence, whether other tables inherit from
-// it, whether it has a foreign table as a partition, and the schema and name of its partition root.
+// it, whether it has a foreign table as a partition, the schema and name of its partition root, and its bounds.
 const postgresTableQuery = `SELECT c.oid::text, c.relname::text, s.nspname::text, c.relkind::text, c.relpersistence::text,
 	(EXISTS (SELECT 1 FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = c.oid))::text,
 	(EXISTS (SELECT 1 FROM pg_catalog.pg_partition_tree(c.oid) AS p JOIN pg_catalog.pg_class AS f ON f.oid = p.relid WHERE f.relkind = 'f'))::text,
-	COALESCE(rs.nspname, '')::text, COALESCE(r.relname, '')::text
+	COALESCE(rs.nspname, '')::text, COALESCE(r.relname, '')::text, COALESCE(pg_catalog.pg_get_partition_constraintdef(c.oid), '')
 	FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS s ON s.oid = c.relnamespace
 	LEFT JOIN pg_catalog.pg_class AS r ON c.relispartition AND r.oid = pg_catalog.pg_partition_root(c.oid)
 	LEFT JOIN pg_catalog.pg_namespace AS rs ON rs.oid = r.relnamespace
@@ -104,6 +106,7 @@ func readPostgresTable(ctx context.Context, conn Queryer, n tableName) (*schema.
 	}
 	r := catalogueRow{values: rows[0]}
 	t := &schema.Table{Name: r.text(1), Schema: r.text(2), Partitioned: r.text(3) == "p", Root: schema.FullName(r.text(7), r.text(8))}
+	t.Bounds = r.text(9)
 	unusableKind := postgresUnusableKinds[r.text(3)]
 	oid, err := strconv.ParseUint(r.text(0), 10, 32)
 	t.OID = uint32(oid)
@@ -125,7 +128,7 @@ func readPostgresTable(ctx context.Context, conn Queryer, n tableName) (*schema.
 	case hasForeignPartition:
 		return nil, notATableError("a table with a foreign table for a partition")
 	case hasChildTables && !t.Partitioned:
-		return nil, notATableError("a table whose rows are partly in other tables that inherit from it")
+		return nil, inheritedError{notATableError("a table whose rows are partly in other tables that inherit from it")}
 	}
 	return t, nil
 }
@@ -333,7 +336,7 @@ func adoptPostgresKey(ctx context.Context, conn Queryer, t *schema.Table) error 
 	if len(t.PrimaryKey) > 0 || len(t.Unique) == 0 {
 		return nil
 	}
-	query := strings.Replace(postgresUniqueQuery, "i.indisunique", "i.indisunique AND i.indisvalid AND i.indimmediate", 1)
+	query := strings.Replace(postgresUniqueQuery, "(i.indisunique OR i.indisexclusion)", "i.indisunique AND i.indisvalid AND i.indimmediate", 1)
 	enforced, err := readUniqueKeys(ctx, conn, query, postgresOID(t))
 	adoptKey(t, enforced)
 	return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -83,6 +84,21 @@ func readPostgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) er
 			})
 		}
 	}
+
+	// A query sees a row that passes any permissive policy, and all restrictive ones.
+	permissive, restrictive := []string{"false"}, []string{}
+	for c := range using[policySelect] {
+		switch {
+		case c.text == "":
+		case c.permissive:
+			permissive = append(permissive, c.text)
+		default:
+			restrictive = append(restrictive, c.text)
+		}
+	}
+	slices.Sort(permissive)
+	slices.Sort(restrictive)
+	t.Visible = "(" + strings.Join(append(restrictive, strings.Join(permissive, " OR ")), ") AND (") + ")"
 
 	// A change is "one-way" if the policies may allow it, but forbid the statement
 	// that undoes it. That is possible if the conditions for existing rows (USING)

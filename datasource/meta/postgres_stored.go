@@ -31,3 +31,9 @@ func readPostgresView(ctx context.Context, conn Queryer, n tableName) ([][]any, 
 		AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_rewrite AS r WHERE r.ev_class = c.oid AND r.ev_type <> '1')`,
 		schema.PostgreSQL.QuoteTable(n.schema, n.table))
 }
+
+func readAnyPostgresView(ctx context.Context, conn Queryer, n tableName) ([][]any, error) {
+	return conn.Query(ctx, `SELECT pg_catalog.pg_get_viewdef(oid)::text,
+		COALESCE(reloptions && '{security_invoker=true,security_invoker=on,security_invoker=1}', false)::text FROM pg_catalog.pg_class
+		WHERE oid = to_regclass($1)::oid AND relkind = 'v'`, schema.PostgreSQL.QuoteTable(n.schema, n.table))
+}

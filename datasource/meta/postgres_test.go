@@ -51,8 +51,9 @@ func TestPostgresColumns(t *testing.T) {
 			{Name: "bits", JDBCType: -7, DatabaseType: "bit", Cast: "bit(8)", Nullable: true},
 			{Name: "arr", JDBCType: 2003, DatabaseType: "_int4", Cast: "integer[]", Nullable: true},
 		},
-		PrimaryKey: []string{"Name", "id"},
-		Unique:     []schema.UniqueKey{{Name: "Orders_pkey", Columns: []schema.UniqueColumn{{Name: "Name"}, {Name: "id"}}}},
+		PrimaryKey:  []string{"Name", "id"},
+		Expressions: map[string]string{"twice": "(id * 2)"},
+		Unique:      []schema.UniqueKey{{Name: "Orders_pkey", Columns: []schema.UniqueColumn{{Name: "Name"}, {Name: "id"}}}},
 	}, table)
 }
 

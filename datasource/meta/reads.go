@@ -2,7 +2,6 @@ package meta
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -49,30 +48,70 @@ const (
 	postgresBodies = postgresAllBodies + ` AND p.provolatile <> 'i'`
 )
 
-// mayQuery matches a function body that may read tables. It also matches the empty text of a hidden body.
-var mayQuery = regexp.MustCompile(`(?is)^$|\b(SELECT|PERFORM)\b.*\bFROM\b|\b(EXECUTE|CALL|TABLE)\b`)
+// Reads describes the tables that a stored function may read, either directly or by calling other functions.
+type Reads struct {
+	// Relations lists the names in its queries that may be tables or views.
+	Relations []sqlparse.Call
+	// Anything is set if its body is hidden, or runs SQL that AT cannot see.
+	Anything bool
+}
 
-// FunctionReads reports whether a stored function may read tables, either directly or by calling other functions.
-func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (bool, error) {
+// Any reports whether the function may read a table.
+func (r Reads) Any() bool { return r.Anything || len(r.Relations) > 0 }
+
+// FunctionReads finds the tables that a call may read.
+func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (reads Reads, _ error) {
 	query := catalogues[d].bodiesQuery
 	if query == "" {
-		return false, nil
+		return reads, nil
 	}
 	calls := []sqlparse.Call{call} // grows as the loop finds further calls
 	for i := 0; i < len(calls); i++ {
 		rows, err := conn.Query(ctx, query, calls[i].Schema, calls[i].Name)
 		if err != nil {
-			return false, err
+			return reads, err
 		}
 		for _, row := range rows {
 			r := catalogueRow{values: row}
-			if mayQuery.MatchString(r.text(0)) {
-				return true, r.err
+			body := r.text(0)
+			if r.err != nil {
+				return reads, r.err
 			}
-			_, inner := sqlparse.Body(d, r.text(0))
+			relations, known := sqlparse.QueriedRelations(d, body)
+			_, inner := sqlparse.Body(d, body)
+			if catalogues[d].resolvesInOwnSchema {
+				qualify(relations, calls[i].Schema)
+			}
+			reads.Relations = append(reads.Relations, relations...)
+			reads.Anything = reads.Anything || !known
 			// Queue the calls in the body, except those that are already in the list.
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}
 	}
-	return false, nil
+	return reads, nil
+}
+
+// Access says whether a session may use the schema of a relation.
+type Access uint8
+
+const (
+	Usable Access = iota
+	// HiddenTable is a table in a schema that the session may not use. It shares its rows with no other relation.
+	HiddenTable
+	// HiddenOther is any other relation in such a schema, for example a view or a partition.
+	HiddenOther
+)
+
+// PostgresAccess returns the Access to a relation. Unlike a lookup, it does not fail for lack of a privilege.
+func PostgresAccess(ctx context.Context, conn Queryer, schemaName, relation string) (Access, error) {
+	rows, err := conn.Query(ctx, `SELECT COALESCE(NOT c.relispartition AND (c.relkind = 'p' OR c.relkind = 'r' AND NOT c.relhassubclass), false)::text
+		FROM pg_catalog.pg_namespace AS n LEFT JOIN pg_catalog.pg_class AS c ON c.relnamespace = n.oid AND c.relname = $2::text::name
+		WHERE n.nspname = $1::text::name AND NOT has_schema_privilege(n.oid, 'USAGE')`, schemaName, relation)
+	switch {
+	case err != nil || len(rows) == 0:
+		return Usable, err
+	case firstRow(rows).text(0) == "true":
+		return HiddenTable, nil
+	}
+	return HiddenOther, nil
 }

@@ -41,6 +41,34 @@ const (
 		ORDER BY 2, 3, k.conname, f.place`
 )
 
+// These queries return a table's own foreign keys in the same form, with the parent table in place of the child table, and
+// without the actions.
+const (
+	sqliteParentsQuery = `SELECT f.id, '', f."table", '', '', f."from", COALESCE(f."to", ''), '',
+		COALESCE((SELECT 'deferrable' FROM main.sqlite_schema WHERE name = ?1 AND sql LIKE '%INITIALLY%DEFERRED%'), '')
+		FROM pragma_foreign_key_list(?1, 'main') AS f ORDER BY f.id, f.seq`
+	mysqlParentsQuery = `SELECT constraint_name, IF(referenced_table_schema = DATABASE(), '', referenced_table_schema), referenced_table_name,
+		'', '', column_name, referenced_column_name, '', ''
+		FROM information_schema.key_column_usage` + inTable + ` AND referenced_table_name IS NOT NULL ORDER BY constraint_name, ordinal_position`
+	// postgresParentsQuery omits the copies of a key that refer to the partitions of its parent.
+	postgresParentsQuery = `SELECT k.oid::text, n.nspname::text, c.relname::text, '', '', a.attname::text, b.attname::text, '',
+		CASE WHEN k.condeferrable THEN 'deferrable' ELSE '' END
+		FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS c ON c.oid = k.confrelid
+		JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+		CROSS JOIN LATERAL unnest(k.conkey, k.confkey) WITH ORDINALITY AS f (here, there, place)
+		JOIN pg_catalog.pg_attribute AS a ON a.attrelid = k.conrelid AND a.attnum = f.here
+		JOIN pg_catalog.pg_attribute AS b ON b.attrelid = k.confrelid AND b.attnum = f.there
+		WHERE k.contype = 'f' AND k.conrelid = $1::text::oid AND NOT EXISTS
+			(SELECT 1 FROM pg_catalog.pg_constraint AS p WHERE p.oid = k.conparentid AND p.conrelid = k.conrelid)
+		ORDER BY k.conname, f.place`
+)
+
+// readParents fills in t.Parents.
+func readParents(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (err error) {
+	t.Parents, err = readReferences(ctx, conn, query, new(schema.Table), args...)
+	return err
+}
+
 // readReferences reads the foreign keys that reference t. query is sqliteReferencesQuery or postgresReferencesQuery.
 func readReferences(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (keys []schema.Reference, err error) {
 	rows, err := conn.Query(ctx, query, args...)

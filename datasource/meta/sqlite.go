@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // readSQLite reads a table of the connection's main database file. It rejects tables in temporary and attached schemas,
@@ -32,6 +33,9 @@ func readSQLite(ctx context.Context, conn Queryer, n tableName) (*schema.Table, 
 	keepKeyDefaults(t)
 	t.References, err = readReferences(ctx, conn, sqliteReferencesQuery, t, t.Name)
 	if err != nil {
+		return nil, err
+	}
+	if err := readParents(ctx, conn, sqliteParentsQuery, t, t.Name); err != nil {
 		return nil, err
 	}
 	t.Hazards, err = readSQLiteHazards(ctx, conn, t)
@@ -170,4 +174,14 @@ func sqliteJDBCType(declared string) int {
 
 func readSQLiteConstraints(ctx context.Context, conn Queryer, _ tableName, t *schema.Table) ([][]any, error) {
 	return conn.Query(ctx, `SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND type IN ('table', 'index')`, t.Name)
+}
+
+func readAnySQLiteView(ctx context.Context, conn Queryer, n tableName) ([][]any, error) {
+	rows, err := conn.Query(ctx, `SELECT sql FROM (SELECT * FROM sqlite_temp_schema UNION ALL SELECT * FROM main.sqlite_schema)
+		WHERE type = 'view' AND name = ? COLLATE NOCASE`, n.table)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	r := firstRow(rows)
+	return [][]any{{sqlparse.QueryOfView(r.text(0)), "false"}}, r.err
 }

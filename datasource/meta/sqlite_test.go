@@ -29,8 +29,9 @@ func TestSQLiteColumns(t *testing.T) {
 			{Name: "twice", JDBCType: -5, DatabaseType: "int", Nullable: true, Generated: true, Hidden: true},
 			{Name: "half", JDBCType: -5, DatabaseType: "int", Nullable: true, Generated: true, Hidden: true},
 		},
-		PrimaryKey: []string{"id"},
-		Unique:     []schema.UniqueKey{{Name: "the primary key", Columns: []schema.UniqueColumn{{Name: "id"}}}},
+		Expressions: map[string]string{"twice": "id * 2", "half": "id / 2"},
+		PrimaryKey:  []string{"id"},
+		Unique:      []schema.UniqueKey{{Name: "the primary key", Columns: []schema.UniqueColumn{{Name: "id"}}}},
 	}, table)
 	// Check that SQLite itself expects the same number of values in an INSERT without a column list.
 	_, err = db.Exec("INSERT INTO orders VALUES (NULL, 'x', 1, 1, 1, 1, 1)")

@@ -18,7 +18,7 @@ type scanCounter struct {
 	scans int
 }
 
-var scansCatalogue = regexp.MustCompile(`referenced_table_name|confdeltype|pragma_foreign_key_list\(m`)
+var scansCatalogue = regexp.MustCompile(`WHERE referenced_table_|confdeltype|pragma_foreign_key_list\(m`)
 
 func (c *scanCounter) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	if scansCatalogue.MatchString(query) {

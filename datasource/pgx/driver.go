@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
 // This file connects AT's executor to pgx. A checkout is one use of a pooled
@@ -78,6 +79,22 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	result, err := bufferResult(rows, cmd)
 	co.tail = result.Tail
 	return result, err
+}
+
+// WithSpare implements exec.Sparer.
+func (co *checkout) WithSpare(ctx context.Context, work func(exec.Driver) error) error {
+	if co.pool.hasAcquireHook { // The hook may have changed the session.
+		return sidepool.ErrUnavailable
+	}
+	return co.pool.source.Spares.Try(ctx, func(s dialect.Session) error {
+		return s.(*sidepool.Session).Raw(func(raw any) error {
+			lent, ok := pipeline.Of(raw).(pipeline.Pgx)
+			if !ok {
+				return sidepool.ErrUnavailable
+			}
+			return work(&checkout{pool: co.pool, conn: lent.Conn, session: new(session), callOptions: co.callOptions})
+		})
+	})
 }
 
 // summary is an exec.Summary that keeps the command tag which the server returned.

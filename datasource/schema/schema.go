@@ -86,7 +86,9 @@ type Table struct {
 	Partitioned bool
 	// Root is the FullName of the partitioned table to which this table belongs. It is empty if this table is not a
 	// partition.
-	Root    string
+	Root string
+	// Bounds is the condition that the rows of a partition pass.
+	Bounds  string
 	Columns []Column
 	// PrimaryKey lists column names in the order of the key.
 	PrimaryKey []string
@@ -100,12 +102,20 @@ type Table struct {
 	Defaults map[string]string
 	// Dependents maps the name of a non-key column to the generated columns that are computed from it.
 	Dependents map[string][]string
+	// Expressions maps each generated column to its SQL.
+	Expressions map[string]string
 	// Unique lists the unique indexes, including the primary key's index.
 	Unique []UniqueKey
+	// Exclusions lists PostgreSQL's exclusion constraints.
+	Exclusions []UniqueKey
 	// References lists the foreign keys that refer to the table.
 	References []Reference
-	// Policies is set if PostgreSQL's row-level security decides which rows the connection sees.
+	// Parents lists the table's own foreign keys. In these, Schema and Table name the referenced table.
+	Parents []Reference
+	// Policies is set if PostgreSQL's row-level security decides which rows the connection sees. Visible is then the
+	// condition under which a query sees a row.
 	Policies bool
+	Visible  string
 	// SystemColumnsDenied is set if the PostgreSQL user may select only some columns, and so neither tableoid nor xmax.
 	SystemColumnsDenied bool
 	// Settings names the session settings that the table's policies and triggers read.
@@ -169,6 +179,10 @@ type UniqueColumn struct {
 	// Folds is the column's name if the expression converts a column to lower or upper case. For lower(email), it is
 	// "email".
 	Folds string
+	// Expression is the SQL of an indexed expression, unless that does nothing but convert Folds.
+	Expression string
+	// Operator compares the values of an exclusion constraint.
+	Operator string
 	// Collation is the collation that compares the values, if a SQLite index specifies one.
 	Collation string
 	// Defaults is set if a row gets a value other than NULL when an INSERT omits the column.

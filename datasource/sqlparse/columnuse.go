@@ -28,6 +28,8 @@ type assignment struct {
 	coalesceArgument Value
 	// fromClock is true if the value is the current time.
 	fromClock bool
+	// usesItself is true if the expression mentions the column in any way.
+	usesItself bool
 }
 
 // MayRead reports whether the statement may use a column in any way. qualifier is the name or alias by which the
@@ -78,6 +80,11 @@ func (u *columnUse) IsRelative(qualifier, column string) bool {
 // IsFromClock reports whether the statement sets the column to the current time.
 func (u *columnUse) IsFromClock(column string) bool {
 	return slices.ContainsFunc(u.assignments, func(a assignment) bool { return a.fromClock && strings.EqualFold(a.column, column) })
+}
+
+// UsesItself reports whether the statement sets the column to an expression that mentions it.
+func (u *columnUse) UsesItself(column string) bool {
+	return slices.ContainsFunc(u.assignments, func(a assignment) bool { return a.usesItself && strings.EqualFold(a.column, column) })
 }
 
 func (s *source) lowerName(i int) string {
@@ -160,12 +167,15 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 			a.coalesceArgument = w.value(w.withoutCast(args[0]))
 		}
 	}
+	for i := value.from; i < value.to; i++ {
+		a.usesItself = a.usesItself || w.lowerName(i) == column && !w.word(i-2, "EXCLUDED") && !w.word(i-2, "VALUES")
+	}
 	// Find the uses of the column from which the value is derived.
 	for i := value.from; i < value.to; i++ {
 		switch {
 		case w.isFixedCaseResult(i) && w.isKeywordIn(value.from, " CASE "):
 			// One branch of the CASE assigns a fixed value.
-			return assignment{column: column}
+			return assignment{column: column, usesItself: a.usesItself}
 		case w.lowerName(i) != column:
 		case w.punct(i-1, '.') && w.isBase(span{i - 2, i + 1}, value):
 			a.buildsOn = append(a.buildsOn, w.lowerName(i-2))

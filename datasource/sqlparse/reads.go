@@ -30,6 +30,8 @@ type Reads struct {
 	Refusal error
 	// Omitted is the Refusal that OmitCorrelated has lifted. It explains why Selects lacks the subqueries.
 	Omitted error
+	// CalculatesFoundRows is set if the query has MySQL's SQL_CALC_FOUND_ROWS.
+	CalculatesFoundRows bool
 	// SkipsLocked is set if the statement or any subquery has a locking clause with SKIP LOCKED.
 	SkipsLocked bool
 	// Summary is the statement without its values and comments, for logs (see
@@ -254,6 +256,7 @@ func (r *readFinder) findBlocks() {
 		case r.isKeywordIn(i, " UNION EXCEPT INTERSECT "):
 			r.refuse("a query with "+strings.ToUpper(r.text(i)), remedySplit)
 		case r.word(i, "SQL_CALC_FOUND_ROWS"):
+			r.CalculatesFoundRows = true
 			r.refuse("SQL_CALC_FOUND_ROWS", "use COUNT(*)")
 		case r.subqueriesReadSnapshot && r.word(i, "FOR", "", "OF"): // The tables that OF does not list would be read from the snapshot.
 			r.refuse("a locking clause with OF", "leave OF out")
@@ -338,11 +341,8 @@ func (r *readFinder) addBlock(whole span) {
 	if len(b.tables) == 0 {
 		return
 	}
-	// A join with a locking clause names rows in each of its tables, so that it waits for a row that it has missed.
-	if b.itemCount == 1 || !clauses[sectionLock].empty() {
-		for _, table := range b.tables {
-			(&walker{source: &standalone, st: table}).readEqualities(clauses[sectionWhere])
-		}
+	for _, table := range b.tables {
+		(&walker{source: &standalone, st: table}).readEqualities(clauses[sectionWhere])
 	}
 	if r.subqueriesReadSnapshot && clauses[sectionLock].empty() { // subqueriesReadSnapshot identifies MySQL.
 		r.addedLocks[whole.to] = " FOR UPDATE"
@@ -415,12 +415,21 @@ func (s *source) combinesRows(from int) bool {
 		case s.isKeywordIn(i, " DISTINCT DISTINCTROW GROUP HAVING OVER ") && !s.word(i+1, "FROM"):
 			return true
 		case !s.punct(i+1, '('):
-		case strings.HasSuffix(call, "agg("), strings.Contains(call, "_agg_"),
-			slices.ContainsFunc(aggregatePrefixes, hasPrefix), i < from && slices.ContainsFunc(setReturningPrefixes, hasPrefix):
+		case s.callsAggregate(i), i < from && slices.ContainsFunc(setReturningPrefixes, hasPrefix):
 			return true
 		}
 	}
 	return false
+}
+
+// callsAggregate reports whether a call of an aggregate function begins at token i.
+func (s *source) callsAggregate(i int) bool {
+	if !s.punct(i+1, '(') {
+		return false
+	}
+	call := s.lowerName(i) + "("
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(call, prefix) }
+	return strings.HasSuffix(call, "agg(") || strings.Contains(call, "_agg_") || slices.ContainsFunc(aggregatePrefixes, hasPrefix)
 }
 
 // textWithout returns the text of p, with the tokens of gap removed and r.addedLocks inserted. Placeholders and

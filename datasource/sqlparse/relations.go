@@ -93,3 +93,24 @@ func Relations(d schema.Dialect, text string) (relations []Call, ok bool) {
 	}
 	return s.relations(), true
 }
+
+// QueriedRelations is like Relations for a function's body, but returns none unless the body has a query of a table. known is
+// false if the body is hidden, cannot be scanned, or runs a procedure or dynamic SQL.
+func QueriedRelations(d schema.Dialect, body string) (relations []Call, known bool) {
+	s, err := scanScript(d, 0, body)
+	if err != nil || len(s.tokens) == 0 {
+		return nil, false
+	}
+	selects, queries := false, false
+	for i := range s.tokens {
+		if s.isKeywordIn(i, " EXECUTE CALL ") {
+			return nil, false
+		}
+		selects = selects || s.word(i, "SELECT") || s.word(i, "PERFORM")
+		queries = queries || selects && s.word(i, "FROM") || s.word(i, "TABLE")
+	}
+	if !queries {
+		return nil, true
+	}
+	return s.relations(), true
+}

@@ -38,8 +38,9 @@ func (st lockStatistics) check(t *testing.T, schemas int) {
 	if schemas >= 5 && min(st.reserved, st.refusedReservations, st.refusedRegistrations) == 0 {
 		t.Error("the cases have not met every way to reserve rows and to restart")
 	}
-	if st.waits != st.refusedReservations+st.refusedRegistrations {
-		t.Error("each refused attempt must wait for its rows once")
+	// About one statement in thirty has SKIP LOCKED, and runs again without a wait.
+	if refused := st.refusedReservations + st.refusedRegistrations; st.waits > refused || st.waits < refused*9/10 {
+		t.Error("each refused attempt must wait for its rows once, unless it skips them")
 	}
 }
 

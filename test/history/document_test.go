@@ -234,9 +234,8 @@ func rolledBack(transactions []Transaction, number int64) bool {
 	})
 }
 
-// If an open transaction has deleted a row, a locked read waits for that row only if it gives the row's key. A search by
-// another condition misses the row, as the documentation says.
-func TestALockedReadWaitsForADeletedRowOnlyByKey(t *testing.T) {
+// If an open transaction has deleted a row, a locked read waits for that row, whether or not it gives the row's key.
+func TestALockedReadWaitsForADeletedRow(t *testing.T) {
 	t.Parallel()
 	databases := []database{sqlite(t, "SQLite"), {"MariaDB", "mysql", testenv.MariaDB(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)}}
 	s := newStage(t, servertest.Start(t), databases, datasource.Config{})
@@ -247,11 +246,11 @@ func TestALockedReadWaitsForADeletedRowOnlyByKey(t *testing.T) {
 		}
 		require.ErrorIs(t, run("delete", func(ctx context.Context) error {
 			require.NoError(t, w.change(ctx, "DELETE FROM list WHERE id = ?", 2))
-			for suffix, want := range map[string]error{" FOR UPDATE": tm.ErrLockConflict, " + 0 FOR UPDATE": sql.ErrNoRows} {
+			for _, suffix := range []string{" FOR UPDATE", " + 0 FOR UPDATE"} {
 				require.ErrorIs(t, run("read", func(ctx context.Context) error {
 					_, _, err := w.read(ctx, 2, suffix)
 					return err
-				}), want, "%s:%s", d.Name, suffix)
+				}), tm.ErrLockConflict, "%s:%s", d.Name, suffix)
 			}
 			return errOnPurpose
 		}), errOnPurpose)

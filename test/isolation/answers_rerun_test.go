@@ -79,7 +79,7 @@ func TestAStatementThatNamesOtherRowsInEachAttemptEnds(t *testing.T) {
 	defer cancel()
 	_, err := r.db.ExecContext(ctx, "INSERT INTO ticket (seats) VALUES (0) ON CONFLICT (id) DO UPDATE SET seats = 1")
 	require.ErrorContains(t, err, "CHECK constraint failed")
-	require.Len(t, warnings.Take(), 1)
+	require.Empty(t, warnings.Take())
 }
 
 func TestWorkAfterASnapshotFailsNoMiss(t *testing.T) {
@@ -118,16 +118,12 @@ func TestAWrongAnswerFromASnapshotIsASerializationFailure(t *testing.T) {
 	require.Equal(t, "40001", failure.Code)
 }
 
-// The answer stands only if the statement has seen the value that the holder commits. If the holder has changed the row
-// in two branches, the statement may have seen the value between them.
+// If the holder has changed the row in two branches, a statement that ran at once might see the value between them.
 func TestAStatementThatCannotRunAgainWaitsForACommit(t *testing.T) {
-	for _, c := range []struct {
-		branches int
-		want     error
-	}{{1, nil}, {2, tm.ErrLockConflict}} {
+	for _, branches := range []int{1, 2} {
 		r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
 		seller, waiter := r.begin(), r.begin()
-		for range c.branches {
+		for range branches {
 			seller.count(sell)
 		}
 		tx, err := r.db.BeginTx(waiter.ctx, nil)
@@ -140,9 +136,13 @@ func TestAStatementThatCannotRunAgainWaitsForACommit(t *testing.T) {
 			_, err := tx.ExecContext(waiter.ctx, "WITH taken AS ("+takeTea+" RETURNING id) "+count)
 			ended <- err
 		}()
-		<-r.polls
+		select {
+		case <-r.polls:
+		case err := <-ended:
+			require.Fail(t, "it has not waited for the decision", err)
+		}
 		require.NoError(t, seller.Commit(t.Context()))
-		assert.ErrorIs(t, <-ended, c.want, "%d branches", c.branches)
+		assert.NoError(t, <-ended, "%d branches", branches)
 		require.NoError(t, tx.Rollback())
 	}
 }

@@ -51,12 +51,38 @@ func (w *pollWatcher) CheckDecided(ctx context.Context, x, resource, lockKey str
 		CheckDecided(context.Context, string, string, string, ext.CheckDecided) (ext.Decided, error)
 	}).CheckDecided(ctx, x, resource, lockKey, q)
 	if q.Cursor != 0 {
-		select {
-		case w.polls <- x:
-		default:
-		}
+		w.notify(x)
 	}
 	return decided, err
+}
+
+type readTracker interface {
+	TracksReads(context.Context) (bool, error)
+	CheckRead(context.Context, string, string, string, ext.CheckDecided, ext.CheckRead) (ext.Decided, ext.ReadChecked, error)
+	CheckWrites(context.Context, string, string, ext.CheckWrites) (*ext.StaleWrite, error)
+}
+
+func (w *pollWatcher) CheckWrites(ctx context.Context, x, resource string, writes ext.CheckWrites) (*ext.StaleWrite, error) {
+	return w.Coordinator.(readTracker).CheckWrites(ctx, x, resource, writes)
+}
+
+func (w *pollWatcher) TracksReads(ctx context.Context) (bool, error) {
+	return w.Coordinator.(readTracker).TracksReads(ctx)
+}
+
+func (w *pollWatcher) CheckRead(ctx context.Context, x, resource, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	decided, checked, err := w.Coordinator.(readTracker).CheckRead(ctx, x, resource, lockKey, q, read)
+	if read.Writers != nil && read.Writers.Await != "" {
+		w.notify(x)
+	}
+	return decided, checked, err
+}
+
+func (w *pollWatcher) notify(x string) {
+	select {
+	case w.polls <- x:
+	default:
+	}
 }
 
 // rivals is a test fixture that runs competing global transactions of one service on the shop's database.

@@ -52,8 +52,8 @@ func TestAQueryGivesThePlainResultWithoutLocks(t *testing.T) {
 				assert.Equal(t, []string{want, locks}, []string{query(ctx), b.locked(ctx)}, "%s: %s", way, text)
 				end()
 			}
-			assert.Equal(t, q.locks == refused, len(w.take()) == 1, text)
 		}
+		assert.Empty(t, w.take())
 	})
 }
 
@@ -83,13 +83,9 @@ func TestAQueryReturnsNoValueThatIsRolledBack(t *testing.T) {
 				reader, end := b.begin(t)
 				read := make(chan string, 1)
 				go func() { read <- query(reader) }()
-				b.awaitWaiting(t, xid.FromContext(reader))
+				b.awaitWaitingOr(t, xid.FromContext(reader), read)
 				require.NoError(t, holder.Rollback(t.Context()))
-				if b.driver == "pgx" && way == "later, repeatable read" {
-					assert.Contains(t, <-read, "its snapshot may have values", c[1])
-				} else {
-					assert.Equal(t, c[2], <-read, "%s: %s", way, c[1])
-				}
+				assert.Equal(t, c[2], <-read, "%s: %s", way, c[1])
 				assert.Empty(t, b.locked(reader))
 				end()
 			}
@@ -105,15 +101,15 @@ func TestAQueryLeavesADirtySnapshot(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
 			b.useDefaults(t)
-			for _, c := range []struct{ earlier, query, want, locks string }{
-				{"INSERT INTO pg_fees VALUES (2)", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 200", ""},
-				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id = 1", "100", ""},
-				{"SAVEPOINT s;UPDATE account SET n = 0 WHERE id = 1;ROLLBACK TO s", "SELECT n FROM account WHERE id = 1", "100", ""},
+			for _, c := range []struct{ earlier, query, want string }{
+				{"INSERT INTO pg_fees VALUES (2)", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 200"},
+				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id = 1", "100"},
+				{"SAVEPOINT s;UPDATE account SET n = 0 WHERE id = 1;ROLLBACK TO s", "SELECT n FROM account WHERE id = 1", "100"},
 				// These results depend on the local transaction's own state, so no other connection can produce them.
-				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id IN (1, 2) ORDER BY id", "100 0", "a1 a2"},
-				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 0", "a1 a2"},
-				{"INSERT INTO pg_fees VALUES (100)", "SELECT (SELECT count(*) FROM pg_fees f WHERE f.id = a.n) FROM account a WHERE id = 1", "1", "a1"},
-				{"SET div_precision_increment = 1", "SELECT n / 3 FROM account WHERE id = 1", "33.3", "a1"},
+				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id IN (1, 2) ORDER BY id", "100 0"},
+				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 0"},
+				{"INSERT INTO pg_fees VALUES (100)", "SELECT (SELECT count(*) FROM pg_fees f WHERE f.id = a.n) FROM account a WHERE id = 1", "1"},
+				{"SET div_precision_increment = 1", "SELECT n / 3 FROM account WHERE id = 1", "33.3"},
 			} {
 				holder := b.hold(t, "UPDATE account SET n = 7 WHERE id = 1")
 				ctx, end := b.begin(t)
@@ -124,7 +120,7 @@ func TestAQueryLeavesADirtySnapshot(t *testing.T) {
 				for statement := range strings.SplitSeq(c.earlier, ";") {
 					run(ctx, t, tx, statement)
 				}
-				assert.Equal(t, []string{c.want, c.locks}, []string{resultOf(tx.QueryContext(ctx, c.query)), b.locked(ctx)}, c.query)
+				assert.Equal(t, []string{c.want, ""}, []string{resultOf(tx.QueryContext(ctx, c.query)), b.locked(ctx)}, c.query)
 				require.NoError(t, tx.Rollback())
 				end()
 			}
@@ -142,13 +138,13 @@ func TestAQueryListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 			for _, c := range []struct {
 				undone, query string
 				args          []any
-				want, locks   string
+				want          string
 			}{
-				{insert, "SELECT n FROM account WHERE owner = ? OR n = ? ORDER BY id DESC LIMIT ?", []any{2, -1, 2}, "1 300", ""},
-				{insert, "SELECT SUM(n) = ? FROM account a WHERE a.owner = ? -- total", []any{301, 2}, "1", ""},
-				{insert, "SELECT SUM(n = 7), SUM(n = 1) > 0 FROM account", nil, "0 1", ""},
+				{insert, "SELECT n FROM account WHERE owner = ? OR n = ? ORDER BY id DESC LIMIT ?", []any{2, -1, 2}, "1 300"},
+				{insert, "SELECT SUM(n) = ? FROM account a WHERE a.owner = ? -- total", []any{301, 2}, "1"},
+				{insert, "SELECT SUM(n = 7), SUM(n = 1) > 0 FROM account", nil, "0 1"},
 				// Even if the inserted row were filtered out, the snapshot would still lack the deleted row.
-				{insert + ";DELETE FROM account WHERE id = 3", "SELECT n FROM account WHERE owner = 2 ORDER BY id", nil, "300 1", "a3 a7"},
+				{insert + ";DELETE FROM account WHERE id = 3", "SELECT n FROM account WHERE owner = 2 ORDER BY id", nil, "300 1"},
 			} {
 				holder := b.hold(t, strings.Split(c.undone, ";")...)
 				ctx, end := b.begin(t)
@@ -157,7 +153,7 @@ func TestAQueryListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 				run(ctx, t, tx, "SELECT * FROM owner")
 				require.NoError(t, holder.Rollback(t.Context()))
 				run(ctx, t, tx, "INSERT INTO account VALUES (7, 7, 2, 1, 0)")
-				assert.Equal(t, []string{c.want, c.locks}, []string{resultOf(tx.QueryContext(ctx, c.query, c.args...)), b.locked(ctx)}, c.query)
+				assert.Equal(t, []string{c.want, ""}, []string{resultOf(tx.QueryContext(ctx, c.query, c.args...)), b.locked(ctx)}, c.query)
 				require.NoError(t, tx.Rollback())
 				end()
 			}
@@ -188,11 +184,10 @@ func TestAQueryKeepsACommittedInsertInItsSnapshot(t *testing.T) {
 
 func TestAQueryChecksTheRowsAroundACorrelatedSubquery(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		w := b.useDefaults(t)
+		b.useDefaults(t)
 		ctx, end := b.begin(t)
 		defer end()
 		run(ctx, t, b.db, "SELECT n FROM account a WHERE id = 1 AND EXISTS (SELECT 1 FROM owner o WHERE o.id = a.owner)")
-		assert.Len(t, w.take(), 1, "the subquery is not checked")
 		require.NoError(t, b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Commit(t.Context()))
 		assert.ErrorIs(t, autocommit("UPDATE account SET n = 101 WHERE id = 1")(ctx, b.db), rm.ErrLockConflict)
 	})
@@ -211,18 +206,17 @@ func TestReadersBlockNobody(t *testing.T) {
 			run(ctx, t, b.db, fmt.Sprint("SELECT n FROM account WHERE id = ", 1+id))
 			run(ctx, t, b.db, fmt.Sprint("SELECT n FROM account WHERE id = ", 2-id))
 			run(ctx, t, b.db, fmt.Sprintf("INSERT INTO pg_fees VALUES (%d)", 2+id))
-			run(ctx, t, b.db, "SELECT count(*) FROM pg_fees")
-			assert.Empty(t, w.take())
-			run(ctx, t, b.db, "SELECT count(*) FROM pg_fees WHERE id > 0")
-			assert.Len(t, w.take(), id, "the second count includes an undecided row")
+			assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, "SELECT count(*) FROM pg_fees")))
+			assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, "SELECT count(*) FROM pg_fees WHERE id > 0")))
 		}
+		assert.Empty(t, w.take())
 		writer, end := b.begin(t)
 		defer end()
 		run(writer, t, b.db, "UPDATE account SET n = 0")
 	})
 }
 
-func TestACycleOfReadersEndsAsADeadlock(t *testing.T) {
+func TestACycleOfReadersEndsWithCommittedValues(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		b.useDefaults(t)
 		one, endOne := b.begin(t)
@@ -233,9 +227,7 @@ func TestACycleOfReadersEndsAsADeadlock(t *testing.T) {
 		read := make(chan string)
 		go func() { read <- resultOf(b.db.QueryContext(one, "SELECT n FROM account WHERE id = 2")) }()
 		b.awaitWaiting(t, xid.FromContext(one))
-		err := autocommit("SELECT n FROM account WHERE id = 1")(other, b.db)
-		assert.ErrorIs(t, err, rm.ErrDeadlock)
-		assert.Regexp(t, `\[SELECT n FROM account WHERE id = \?\].*row account:1`, err)
+		assert.Equal(t, "100", resultOf(b.db.QueryContext(other, "SELECT n FROM account WHERE id = 1")))
 		endOther()
 		assert.Equal(t, "200", <-read)
 	})
@@ -277,25 +269,31 @@ func TestAQueryNeedsOnlyThePrivilegeToSelect(t *testing.T) {
 	defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
 	ctx, end := b.begin(t)
 	defer end()
-	assert.ErrorIs(t, inLocalTx("SET LOCAL ROLE viewer;SELECT n FROM account WHERE id = 1")(ctx, b.db), rm.ErrLockConflict)
-	assert.NoError(t, inLocalTx("SET LOCAL ROLE viewer;SELECT n FROM account WHERE id = 2")(ctx, b.db))
+	tx, err := b.db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	run(ctx, t, tx, "SET LOCAL ROLE viewer")
+	assert.Equal(t, "100", resultOf(tx.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
+	assert.Equal(t, "200", resultOf(tx.QueryContext(ctx, "SELECT n FROM account WHERE id = 2")))
 	assert.Empty(t, b.locked(ctx))
 	assert.Empty(t, w.take())
 }
 
-func TestAListIsCheckedOnlyWhileItIsShort(t *testing.T) {
+func TestAListIsCheckedWhateverItsLength(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	run(t.Context(), t, b.plain, "WITH RECURSIVE g(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM g WHERE n < 600) INSERT INTO pg_fees SELECT n FROM g")
-	w := b.use(t, datasource.Config{LockWait: time.Millisecond})
-	defer b.hold(t, "INSERT INTO pg_fees VALUES (0)").Rollback(t.Context())
-	ctx, end := b.begin(t)
-	defer end()
-	for query, limit := range map[string]int{"SELECT id FROM pg_fees WHERE id < ?": 500, "SELECT MAX(id) FROM pg_fees WHERE id < ?": 100} {
-		for range 2 {
-			assert.Equal(t, resultOf(b.plain.QueryContext(ctx, query, limit+1)), resultOf(b.db.QueryContext(ctx, query, limit+1)))
+	b.use(t, datasource.Config{LockWait: time.Millisecond})
+	for query, limit := range map[string]int{"SELECT id FROM pg_fees WHERE id < ? ORDER BY id": 500, "SELECT MIN(id) FROM pg_fees WHERE id < ?": 100} {
+		for _, bound := range []int{limit, limit + 2} {
+			want := resultOf(b.plain.QueryContext(t.Context(), query, bound))
+			holder := b.hold(t, "INSERT INTO pg_fees VALUES (0)")
+			ctx, end := b.begin(t)
+			for range 2 { // The second run expects a long result.
+				assert.Equal(t, want, resultOf(b.db.QueryContext(ctx, query, bound)))
+			}
+			end()
+			require.NoError(t, holder.Rollback(t.Context()))
 		}
-		assert.Len(t, w.take(), 1)
-		assert.Contains(t, resultOf(b.db.QueryContext(ctx, query, limit)), "row pg_fees:0")
 	}
 }
 
@@ -307,8 +305,25 @@ func TestQueriesStayCheckedAfterAColumnIsDropped(t *testing.T) {
 		run(ctx, t, b.db, "SELECT * FROM account WHERE id = 1")
 		run(t.Context(), t, b.plain, "ALTER TABLE account DROP COLUMN version")
 		defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
-		assert.ErrorIs(t, autocommit("SELECT * FROM account WHERE id = 1")(ctx, b.db), rm.ErrLockConflict)
+		assert.Equal(t, "1 1 1 100", resultOf(b.db.QueryContext(ctx, "SELECT * FROM account WHERE id = 1")))
 		assert.Empty(t, w.take())
+	})
+}
+
+func TestARewrittenQueryReturnsAColumnThatWasJustAdded(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		const query = "SELECT * FROM account WHERE n = 300"
+		b.useDefaults(t)
+		ctx, end := b.begin(t)
+		defer end()
+		run(ctx, t, b.db, query)
+		holder := b.hold(t, updateAccount)
+		run(t.Context(), t, b.plain, "ALTER TABLE account ADD points INT DEFAULT 9")
+		read := make(chan string, 1)
+		go func() { read <- resultOf(b.db.QueryContext(ctx, query)) }()
+		b.awaitWaitingOr(t, xid.FromContext(ctx), read)
+		require.NoError(t, holder.Rollback(t.Context()))
+		assert.Equal(t, "3 3 2 300 0 9", <-read)
 	})
 }
 
@@ -325,8 +340,8 @@ func TestWordsInAQueryDoNotChangeItsProtection(t *testing.T) {
 		for _, list := range []string{"n, 'skip locked'", "n /* SKIP LOCKED */", `n AS "skip locked"`, "grand_total(n)", "lock_fee(n)", "n, clock_timestamp()"} {
 			tx, err := b.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			require.NoError(t, err)
-			_, err = tx.ExecContext(ctx, "SELECT "+list+" FROM account WHERE id = 1")
-			assert.ErrorIs(t, err, rm.ErrLockConflict, "%s: %s", name, list)
+			want := map[string]string{"checked": `^100\b`, "fallback": "lock conflict"}[name]
+			assert.Regexp(t, want, resultOf(tx.QueryContext(ctx, "SELECT "+list+" FROM account WHERE id = 1")), "%s: %s", name, list)
 			require.NoError(t, tx.Rollback())
 		}
 		assert.Equal(t, "1", resultOf(b.db.QueryContext(ctx, "SELECT next_block() FROM account WHERE code = 2")), "it runs once")
@@ -376,13 +391,14 @@ func inLocalTx(statements string) sale {
 }
 
 // PostgreSQL allows 1,664 result columns, so there is no room for the hidden columns that AT adds to check the row.
-func TestAQueryLocksARowThatItCannotCheck(t *testing.T) {
+func TestASaveIsCheckedAfterAQueryWithoutRoomForHiddenColumns(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	w := b.useDefaults(t)
 	for way, query := range b.writableWays(t, "SELECT *"+strings.Repeat(", n", 1655)+" FROM account WHERE id = 1") {
 		ctx, end := b.begin(t)
 		assert.Regexp(t, "^1 1 1 100 0 100 ", query(ctx), way)
-		assert.Equal(t, "a1", b.locked(ctx), way)
+		require.NoError(t, b.hold(t, "UPDATE account SET n = 7 WHERE id = 1", "UPDATE account SET n = 100 WHERE id = 1").Commit(t.Context()))
+		assert.ErrorIs(t, autocommit("UPDATE account SET n = 101 WHERE id = 1")(ctx, b.db), rm.ErrLockConflict, way)
 		end()
 	}
 	assert.Empty(t, w.take())

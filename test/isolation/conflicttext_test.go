@@ -48,7 +48,7 @@ func TestAConflictNamesHolderRowAndRemedyOnce(t *testing.T) {
 			if b.driver != "sqlite" {
 				statements = append(statements, "SELECT n FROM account WHERE id = 2 FOR UPDATE")
 			}
-			if reads != "unprotected" {
+			if reads == "fallback" {
 				statements = append(statements, "SELECT n FROM account WHERE id = 2")
 			}
 			for _, statement := range statements {

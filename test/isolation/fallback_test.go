@@ -19,6 +19,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -35,6 +36,17 @@ import (
 type untracked struct {
 	rm.Coordinator
 	shares bool
+	// statusRequests may be nil. A statement sends such requests while it waits for rows that it does not lock.
+	statusRequests *atomic.Int32
+}
+
+func (c untracked) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
+	if c.statusRequests != nil {
+		c.statusRequests.Add(1)
+	}
+	return c.Coordinator.(interface {
+		Status(context.Context, string) (protocol.GlobalStatus, error)
+	}).Status(ctx, x)
 }
 
 func (c untracked) Unwrap() rm.Coordinator                  { return c.Coordinator }
@@ -63,7 +75,7 @@ var fallbackModes = map[string]fallbackMode{
 // not include the warning about the fallback itself.
 func (b *bank) useFallback(t *testing.T, mode fallbackMode, cfg datasource.Config) *warnings {
 	cfg.Counters = mode.counters
-	w := b.useCoordinator(t, untracked{newRM(t, b.nodes[0]), mode.shares}, cfg)
+	w := b.useCoordinator(t, untracked{newRM(t, b.nodes[0]), mode.shares, &b.statusRequests}, cfg)
 	ctx, end := b.begin(t)
 	defer end()
 	run(ctx, t, b.db, "SELECT 1 FROM pg_fees")
@@ -92,7 +104,7 @@ func inEachFallback(t *testing.T, modes string, test func(t *testing.T, b *bank,
 func (b *bank) fallbackReplica(t *testing.T, mode fallbackMode) *sql.DB {
 	cfg := datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: time.Millisecond, BusyWait: patience, Counters: mode.counters}
 	cfg.Log = slog.New(slog.DiscardHandler)
-	db, err := datasource.Open(t.Context(), untracked{newRM(t, b.nodes[0]), mode.shares}, cfg)
+	db, err := datasource.Open(t.Context(), untracked{Coordinator: newRM(t, b.nodes[0]), shares: mode.shares}, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
 	return db
@@ -141,8 +153,7 @@ func TestTheFallbackGivesThePlainResultWithLocks(t *testing.T) {
 				}
 				end()
 			}
-			lines := w.take()
-			assert.Equal(t, q.locks == refused, len(lines) == 1, "%s: %s", text, lines)
+			assert.Empty(t, w.take(), text)
 		}
 	})
 }
@@ -168,11 +179,7 @@ func TestTheFallbackReturnsNoValueThatIsRolledBack(t *testing.T) {
 				go func() { read <- query(reader) }()
 				b.awaitWaitingOr(t, xid.FromContext(reader), read)
 				require.NoError(t, holder.Rollback(t.Context()))
-				if b.driver != "mysql" && way == "later, read-only" {
-					assert.Contains(t, <-read, "its snapshot may have values", c)
-				} else {
-					assert.Equal(t, c[2], <-read, "%s: %s", way, c)
-				}
+				assert.Equal(t, c[2], <-read, "%s: %s", way, c)
 				end()
 			}
 		}
@@ -182,9 +189,12 @@ func TestTheFallbackReturnsNoValueThatIsRolledBack(t *testing.T) {
 
 // awaitWaitingOr waits until the transaction x waits for a row, or has sent its result.
 func (b *bank) awaitWaitingOr(t *testing.T, x string, result chan string) {
+	const requestsOfAWait = 5
+	b.statusRequests.Store(0)
 	require.Eventually(t, func() bool {
 		waits, _ := (&operator.Client{Server: b.nodes[0]}).Waits(t.Context())
-		return len(result) > 0 || slices.ContainsFunc(waits.Items, func(w operator.Wait) bool { return w.XID == x })
+		return len(result) > 0 || b.statusRequests.Load() >= requestsOfAWait ||
+			slices.ContainsFunc(waits.Items, func(w operator.Wait) bool { return w.XID == x })
 	}, patience, 5*time.Millisecond)
 }
 
@@ -252,7 +262,7 @@ func TestTheFallbackRefusesOnlyStaleOverwrites(t *testing.T) {
 					err := write(fill(c.write))(ctx, b.db)
 					// As with the coordinator's memory, a second load counts after such a writer.
 					reloads := strings.HasPrefix(c.write, load+";")
-					onlyLocks := mode.counters == "" && strings.Contains(c.read, "DISTINCT")
+					onlyLocks := mode.counters == "" && (strings.Contains(c.read, "DISTINCT") || strings.Contains(c.read, "count(*)"))
 					if c.refused && !own && !reloads && !onlyLocks {
 						assert.ErrorIs(t, err, rm.ErrLockConflict, c)
 					} else {
@@ -322,20 +332,19 @@ func TestTheFallbackLeavesCountersSharedAndProtectsTheirSaves(t *testing.T) {
 			{debit, inAutocommit, load},
 		} {
 			fill := b.newWallet(t, id+1)
-			first, endFirst := b.begin(t)
+			debitor := b.hold(t)
+			first := xid.NewContext(t.Context(), debitor.XID())
 			second, endSecond := b.begin(t)
 			for _, ctx := range []context.Context{first, second} {
 				run(ctx, t, replica, fill(c.elsewhere))
 				require.NoError(t, c.here(fill(c.order))(withShortTimeout(t, ctx), b.db), c.order)
 			}
-			endFirst()
+			require.NoError(t, debitor.Commit(t.Context()))
 			assert.ErrorContains(t, inAutocommit(fill(load+";"+save))(second, b.db), "column n of row wallet", c.order)
 			assert.NoError(t, inAutocommit(fill(load+";"+save))(second, b.db), "a new load helps")
 			endSecond()
 		}
-		lines := w.take()
-		require.Len(t, lines, 1)
-		assert.Contains(t, lines[0], "pending debits")
+		assert.Empty(t, w.take())
 	})
 }
 

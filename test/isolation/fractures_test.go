@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -144,16 +143,19 @@ func TestTheFallbackRunsAListWithSideEffectsOnce(t *testing.T) {
 	assert.Equal(t, "1", resultOf(tx.QueryContext(ctx, "SELECT next_ticket() FROM account WHERE n = 100")))
 }
 
-// A search does not wait for the rows that open transactions have taken out of its condition. If it did, a worker would
-// fail whenever another worker's job takes longer than LockWait.
+// As in one database, a claim is invisible until it commits, and only SKIP LOCKED passes over the claimed job.
 func TestAQueueWorkerDoesNotWaitForAClaimedJob(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		b.use(t, datasource.Config{LockWait: time.Second})
+		const next = "SELECT id FROM account WHERE version = 0 ORDER BY id LIMIT 1"
+		b.useDefaults(t)
 		claim := b.hold(t, "UPDATE account SET version = 1 WHERE id = 1")
 		defer claim.Rollback(t.Context())
 		ctx, end := b.begin(t)
 		defer end()
-		assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, "SELECT id FROM account WHERE version = 0 ORDER BY id LIMIT 1")))
-		assert.Equal(t, "2 3 4 5", resultOf(b.db.QueryContext(ctx, "SELECT id FROM account WHERE version = 0 ORDER BY id")))
+		ctx = withShortTimeout(t, ctx)
+		assert.Equal(t, "1", resultOf(b.db.QueryContext(ctx, next)))
+		if b.driver != "sqlite" {
+			assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, next+" FOR UPDATE SKIP LOCKED")))
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +35,8 @@ type bank struct {
 	*branchLog
 	tm               *tm.Manager
 	db, usual, plain *sql.DB
+	// statusRequests counts those of the fallback's data source.
+	statusRequests atomic.Int32
 }
 
 // branchLog wraps a coordinator, and records the lock keys of the branches that only hold locks, by XID.
@@ -373,13 +376,11 @@ func TestAReadWaitsForARollback(t *testing.T) {
 func TestPhantomsRemainUnderLockReads(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		const count = "SELECT count(*) FROM account WHERE owner = 2"
-		writer, rollBack := b.begin(t)
-		run(writer, t, b.db, "UPDATE account SET owner = 1 WHERE id = 3")
 		reader, end := b.begin(t)
 		defer end()
-		require.Equal(t, "0", resultOf(b.db.QueryContext(reader, count)))
-		rollBack()
 		require.Equal(t, "1", resultOf(b.db.QueryContext(reader, count)))
+		require.NoError(t, b.hold(t, "UPDATE account SET owner = 2 WHERE id = 4").Commit(t.Context()))
+		require.Equal(t, "2", resultOf(b.db.QueryContext(reader, count)))
 	})
 }
 

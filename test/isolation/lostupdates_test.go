@@ -36,13 +36,28 @@ const (
 	addLine     = "INSERT INTO line VALUES (#3, #)"
 	addOwnLine  = "INSERT INTO line VALUES (#4, #)"
 	getOrCreate = "INSERT INTO voucher (id) VALUES (#) ON DUPLICATE KEY UPDATE id = id RETURNING n"
+	// appendTag stands for the database's entry in appendTags.
+	appendTag = "APPEND"
 )
+
+// appendTags holds ent's assignments for Append.
+var appendTags = map[string]string{
+	"MariaDB":    "tags = CASE WHEN JSON_TYPE(tags) IS NULL THEN JSON_ARRAY('b') ELSE JSON_ARRAY_APPEND(tags, '$', 'b') END",
+	"MySQL":      "tags = CASE WHEN JSON_TYPE(tags) IS NULL THEN JSON_ARRAY('b') ELSE JSON_ARRAY_APPEND(tags, '$', 'b') END",
+	"PostgreSQL": `tags = CASE WHEN tags IS NULL THEN '["b"]' ELSE tags || '["b"]' END`,
+	"SQLite":     `tags = CASE WHEN JSON_TYPE(tags) IS NULL THEN '["b"]' ELSE JSON_INSERT(tags, '$[#]', 'b') END`,
+}
 
 func set(assignments string) string { return "UPDATE voucher SET " + assignments + " WHERE id = #" }
 
 var races = []race{
 	{"redeem by the clock", loadVoucher, "", set("used_at = CURRENT_TIMESTAMP"), always},
+	{"first login", loadVoucher, "", set("last_login = CURRENT_TIMESTAMP"), always},
+	{"watermark", loadVoucher, "", set("last_updated = '2020-01-02 03:04:05'"), always},
+	{"save a longer array", loadVoucher, set(`tags = '["a", "b"]'`), set(`tags = '["a", "b", "c"]'`), always},
 	{"count by key", "SELECT count(*) FROM voucher WHERE id = # AND state = 0", "", set("state = 1"), always},
+	{"count of a brand", "SELECT count(*) FROM line AS brand WHERE id = #3", addLine, "UPDATE line SET parent = 0 WHERE id = #3", always},
+	{"count within bounds", "SELECT count(*) FROM voucher WHERE id = # AND n BETWEEN 1 AND 200", set("n = 99"), set("n = 110"), always},
 	{"generated column", "SELECT doubled FROM voucher WHERE id = #", "", set("n = 110"), always},
 	{"get or create", getOrCreate, "", set("n = 110"), always},
 	{"local rollback", "ROLLBACK;" + set("state = 1") + ";" + loadVoucher, "", set("n = 110"), always},
@@ -55,8 +70,8 @@ var races = []race{
 	{"redeem by delete", loadVoucher, "", "DELETE FROM voucher WHERE id = #", ifRepeatable},
 	{"conditional redeem", loadVoucher, "", set("used_at = CURRENT_TIMESTAMP") + " AND used_at IS NULL", ifRepeatable},
 	{"save if different", loadVoucher, "", set("n = 110") + " AND n <> 110", ifRepeatable},
-	{"watermark", loadVoucher, "", set("last_updated = '2020-01-02 03:04:05'"), ifRepeatable},
-	{"first login", loadVoucher, "", set("last_login = CURRENT_TIMESTAMP"), ifRepeatable},
+	{"debit with a stamp", loadVoucher, "", set("n = n - 1, last_updated = (CURRENT_TIMESTAMP)"), ifRepeatable},
+	{"append", loadVoucher, "", set(appendTag), ifRepeatable},
 	{"heartbeat", loadVoucher, "", set("polled_at = CURRENT_TIMESTAMP"), ifRepeatable},
 	{"clear a cart", loadLines, addLine, clearLines, ifRepeatable},
 	{"check and debit", loadVoucher, "", set("n = n - 80"), ifRepeatable},
@@ -65,12 +80,10 @@ var races = []race{
 	{"only a read", loadVoucher, set("n = 0"), "SELECT 1", ifRepeatable},
 	{"missing row", "SELECT * FROM line WHERE id = #3", addLine, addOwnLine, ifRepeatable},
 	{"count of a range", "SELECT count(*) FROM line WHERE parent = #", clearLines, addOwnLine, ifRepeatable},
-	{"count of a brand", "SELECT count(*) FROM line AS brand WHERE id = #3", addLine, "UPDATE line SET parent = 0 WHERE id = #3", ifRepeatable},
-	{"count within bounds", "SELECT count(*) FROM voucher WHERE id = # AND n BETWEEN 1 AND 200", set("n = 99"), set("n = 110"), ifRepeatable},
 	{"write that misses", set("n = 0") + " AND state = 1", set("state = 1"), addOwnLine, ifRepeatable},
-	{"other source", "SELECT doubled FROM voucher WHERE id = #", "", set("state = 1"), ifRepeatable},
 
 	{"prune and add", loadLines + " AND id < 0", addLine, clearLines + ";" + addOwnLine, never},
+	{"other source", "SELECT doubled FROM voucher WHERE id = #", "", set("state = 1"), never},
 	{"other row", loadVoucher, addLine, set("n = 110"), never},
 	{"phantom", loadLines, addLine, addOwnLine, never},
 	{"replace alone", loadLines + " AND id < 0", set("n = 0"), addLine + ";" + clearLines + ";" + addOwnLine, never},
@@ -80,15 +93,19 @@ var races = []race{
 }
 
 func (b *bank) createVouchers(t *testing.T) {
+	document := "JSON"
+	if b.name == "PostgreSQL" {
+		document = "JSONB"
+	}
 	run(t.Context(), t, b.plain, "CREATE TABLE voucher (id INT PRIMARY KEY, n INT, doubled INT GENERATED ALWAYS AS (n * 2) STORED, state INT, "+
-		"used_at TIMESTAMP NULL, last_updated TIMESTAMP NULL, last_login TIMESTAMP NULL, polled_at TIMESTAMP NULL)")
+		"used_at TIMESTAMP NULL, last_updated TIMESTAMP NULL, last_login TIMESTAMP NULL, polled_at TIMESTAMP NULL, tags "+document+")")
 	run(t.Context(), t, b.plain, "CREATE TABLE line (id INT PRIMARY KEY, parent INT)")
 }
 
 // runRace returns the result of the first transaction. other runs the statements of the second.
 func (b *bank) runRace(t *testing.T, c race, id int, opts tm.Options, style func(string) sale, other func(string) error) error {
-	fill := strings.NewReplacer("#", fmt.Sprint(id)).Replace
-	run(t.Context(), t, b.plain, fill("INSERT INTO voucher (id, n, state, polled_at) VALUES (#, 100, 0, '2020-01-01 00:00:00')"))
+	fill := strings.NewReplacer("#", fmt.Sprint(id), appendTag, appendTags[b.name]).Replace
+	run(t.Context(), t, b.plain, fill(`INSERT INTO voucher (id, n, state, polled_at, tags) VALUES (#, 100, 0, '2020-01-01 00:00:00', '["a"]')`))
 	run(t.Context(), t, b.plain, fill("INSERT INTO line VALUES (#1, #), (#2, #)"))
 	if c.other == "" {
 		c.other = c.write
@@ -153,7 +170,8 @@ func TestTheFallbackStopsTheSameRaces(t *testing.T) {
 		replica := b.fallbackReplica(t, mode)
 		for i, c := range races {
 			hasNoRowToLock := c.name == "replace no lines" // The manual names this limit.
-			if c.refusal == ifRepeatable || hasNoRowToLock || (c.read == getOrCreate && b.name != "MariaDB") {
+			changesLockedRow := c.name == "other source"
+			if c.refusal == ifRepeatable || hasNoRowToLock || changesLockedRow || (c.read == getOrCreate && b.name != "MariaDB") {
 				continue
 			}
 			if c.refusal == always && c.read == loadLines {

@@ -35,7 +35,7 @@ func (b *bank) replica(t *testing.T) *sql.DB {
 const (
 	load       = "SELECT * FROM wallet WHERE id = #"
 	save       = "UPDATE wallet SET n = 101 WHERE id = #"
-	increment  = "UPDATE wallet SET n = n + 1, version = version + 1, updated_at = 1 WHERE id = #"
+	increment  = "UPDATE wallet SET n = n + 1, version = version + 1, updated_at = {now} - 1 WHERE id = #"
 	insertNew  = "INSERT INTO wallet VALUES (#0, #0, 1, 0, 0, 0)"
 	loadNew    = "SELECT * FROM wallet WHERE id = #0"
 	saveNew    = "UPDATE wallet SET n = 2 WHERE id = #0"
@@ -61,20 +61,21 @@ var overwrites = []overwrite{
 	{load, increment, increment + ";" + save, true},
 	{load, increment, load + ";" + save, true}, // the saved value could come from either query
 	{load, increment, "SELECT id FROM wallet WHERE id = # FOR UPDATE;" + save, true},
+	{"SELECT count(*) FROM wallet WHERE id = # AND n > 0", increment, save, true},
+	{load, increment, "UPDATE wallet SET n = n - 1, updated_at = 2 WHERE id = #", true}, // That is not the current time.
 	{"SELECT DISTINCT n FROM wallet WHERE code = #", increment, save, true},
 	{"SELECT w.n FROM pg_fees LEFT JOIN wallet w ON w.code = #", increment, save, true},
 	{load, "DELETE FROM wallet WHERE id = #", upsertSame + "n = {new}", true},
 	{load, increment, save + ";" + load + " FOR UPDATE", true},
 	{load, increment, "SELECT id FROM wallet WHERE id = # AND n > 0 FOR UPDATE;" + save, true},
-	{load, "UPDATE wallet SET n = 5, note = 1 WHERE id = #", load + ";UPDATE wallet SET n = 101, note = 2 WHERE id = # AND note = 1", true},
+	{load, "UPDATE wallet SET n = 5, note = 1 WHERE id = #", load + ";UPDATE wallet SET n = 101, note = 7 WHERE id = # AND note = 1", true},
 	{"SELECT n FROM wallet WHERE code = #", "DELETE FROM wallet WHERE id = #;INSERT INTO wallet VALUES (#0, #, 5, 0, 0, 0)", "UPDATE wallet SET n = 101 WHERE code = #", true},
 
 	// These writes replace no value that has changed since the transaction read it.
-	{load, increment, "UPDATE wallet SET n = n - 1, updated_at = 2 WHERE id = #", false},
+	{load, increment, "UPDATE wallet SET n = n - 1, updated_at = {now} WHERE id = #", false},
 	{load, increment, upsertSame + "n = wallet.n + {new}", false},
 	{load, increment, "UPDATE wallet SET note = 1 WHERE id = #", false},
 	{"SELECT note FROM wallet WHERE id = #", increment, save, false},
-	{"SELECT count(*) FROM wallet WHERE id = # AND n > 0", increment, save, false},
 	{load, increment, load + " FOR UPDATE;" + save, false},
 	{load, increment, load + ";UPDATE wallet SET n = 102, version = version + 1 WHERE id = # AND version = 1", false},
 	{load, increment, increment + ";" + load + " FOR UPDATE;" + save, false},
@@ -98,7 +99,7 @@ const createWallet = "CREATE TABLE wallet (id INT PRIMARY KEY, code INT UNIQUE, 
 
 // newWallet inserts a row, and returns a function that fills in a statement's placeholders for that row.
 func (b *bank) newWallet(t *testing.T, id int) func(string) string {
-	words := []string{"#", fmt.Sprint(id), "{upsert}", "ON CONFLICT (id) DO UPDATE SET", "{new}", "excluded.n"}
+	words := []string{"#", fmt.Sprint(id), "{upsert}", "ON CONFLICT (id) DO UPDATE SET", "{new}", "excluded.n", "{now}", fmt.Sprint(time.Now().Unix())}
 	if b.driver == "mysql" {
 		words[3], words[5] = "ON DUPLICATE KEY UPDATE", "VALUES(n)"
 	}
@@ -200,11 +201,10 @@ func TestTheOverwriteCheckLeavesCountersSharedAndProtectsTheirSaves(t *testing.T
 		defer end()
 		ctx = withShortTimeout(t, ctx)
 		run(ctx, t, b.db, "SELECT code FROM account WHERE id = 1")
+		require.Equal(t, "100", resultOf(b.db.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
 		require.Empty(t, w.take())
-		require.Equal(t, "99", resultOf(b.db.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
-		require.Len(t, w.take(), 1)
 		run(ctx, t, b.db, "UPDATE account SET n = n - 1 WHERE id = 1")
-		require.NoError(t, debit.Rollback(t.Context()))
+		require.NoError(t, debit.Commit(t.Context()))
 		require.ErrorContains(t, autocommit("UPDATE account SET n = 108 WHERE id = 1")(ctx, b.db), "column n of row account:1")
 	})
 }
@@ -275,9 +275,9 @@ func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 	b.use(t, datasource.Config{LockWait: 20 * time.Millisecond})
 	defer b.hold(t, "UPDATE account SET n = 0 WHERE id = 2").Rollback(t.Context())
 	for statement, attempts := range map[string]int{
-		"UPDATE account SET n = 0 WHERE id = 1":      2,
-		"SELECT n FROM account WHERE id = 2":         2,
-		"SELECT count(*) FROM account WHERE n < 300": 1, // this query continues after its wait
+		"UPDATE account SET n = 0 WHERE id = 1":  2,
+		"UPDATE account SET n = 0 WHERE n = 200": 2,
+		"SELECT n FROM account WHERE id = 2":     1, // this query continues after its wait
 	} {
 		err := b.tm.Run(t.Context(), tm.Options{Retries: 1}, func(ctx context.Context) error {
 			attempts--
@@ -378,6 +378,7 @@ func TestTheOverwriteCheckKnowsTheFormsOfPostgreSQL(t *testing.T) {
 		{load, `UPDATE wallet SET doc = '{"a": 5}' WHERE id = #`, `UPDATE wallet SET doc = doc || '{"a": 1}' WHERE id = #`, true},
 		{"SELECT j FROM wallet w, to_jsonb(w) j WHERE id = #", increment, save, true},
 		{"SELECT m FROM purse WHERE k = #", increment, save, true},
+		{"SELECT twice FROM purse WHERE k = #", increment, save, true},
 		{"SELECT * FROM purse WHERE k = #", increment, "UPDATE purse SET m = m + 1 WHERE k = #", false},
 		{"INSERT INTO wallet (id, mail, note) VALUES (#0, 'a', 1), (#1, 'a', 0); SELECT * FROM wallet WHERE mail = 'a' AND note = 0", increment, saveNew, false},
 	} {
@@ -390,7 +391,7 @@ func TestTheOverwriteCheckKnowsTheFormsOfPostgreSQL(t *testing.T) {
 		assert.ErrorIs(t, autocommit(fill(c.write))(ctx, b.db), map[bool]error{true: rm.ErrLockConflict}[c.refused], c)
 		end()
 	}
-	assert.Contains(t, strings.Join(w.take(), ""), "computes its column twice")
+	assert.Empty(t, w.take())
 }
 
 func TestAFailedLocalCommitLeavesTheReadsAsTheyWere(t *testing.T) {

@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// warnings collects the log lines about queries that are not locked or not fully checked.
+// warnings collects the log lines about the limits of a coordinator that does not track reads.
 type warnings struct {
 	mu    sync.Mutex
 	lines []string
@@ -31,7 +31,7 @@ type warnings struct {
 func (w *warnings) Write(line []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if strings.Contains(string(line), "does not lock") || strings.Contains(string(line), "not fully checked") || strings.Contains(string(line), "cannot remember reads") {
+	if strings.Contains(string(line), "a save of them is checked only") || strings.Contains(string(line), "cannot remember reads") {
 		w.lines = append(w.lines, string(line))
 	}
 	return len(line), nil
@@ -130,25 +130,9 @@ func TestTheFallbackLocksWhatItCanAndRunsTheRest(t *testing.T) {
 				}
 				end()
 			}
-			if lines := w.take(); q.locks != refused {
-				assert.Empty(t, lines, text)
-			} else if assert.Len(t, lines, 1, text) {
-				assert.Regexp(t, `table=.*FOR UPDATE.*AllowDirty.*LockReads`, lines[0])
-			}
 		}
+		assert.Empty(t, w.take())
 	})
-}
-
-func TestAnUnprotectedQueryWarnsOnceWhateverItsValues(t *testing.T) {
-	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
-	w := b.useDefaults(t)
-	ctx, end := b.begin(t)
-	defer end()
-	run(ctx, t, b.db, "SELECT n FROM keyless WHERE n IN ('secret') -- request 1")
-	run(ctx, t, b.db, "SELECT n FROM keyless WHERE n IN (2, 3) -- request 2")
-	lines := w.take()
-	require.Len(t, lines, 1)
-	require.Contains(t, lines[0], `table=keyless statement="SELECT n FROM keyless WHERE n IN (?)"`)
 }
 
 func TestOtherSettingsReplaceTheFallback(t *testing.T) {
@@ -187,9 +171,10 @@ func TestAWriteRunsEvenIfItCannotLockWhatItReads(t *testing.T) {
 			result, err := b.db.ExecContext(ctx, text)
 			require.NoError(t, err, text)
 			changed, _ := result.RowsAffected()
-			assert.Equal(t, []any{int64(1), locks, locks == ""}, []any{changed, b.locked(ctx), len(w.take()) == 1}, text)
+			assert.Equal(t, []any{int64(1), locks}, []any{changed, b.locked(ctx)}, text)
 			end()
 		}
+		assert.Empty(t, w.take())
 		assert.Equal(t, "1500 1", resultOf(b.db.QueryContext(t.Context(), "SELECT n, id FROM totals, pg_fees")))
 	})
 }
@@ -209,7 +194,7 @@ func TestTheFallbacksReadsWaitForARollback(t *testing.T) {
 					continue
 				}
 				go func() { read <- query(reader) }()
-				b.awaitWaiting(t, xid.FromContext(reader))
+				b.awaitWaitingOr(t, xid.FromContext(reader), read)
 				rollBack()
 				assert.Equal(t, "300", <-read, "%s: %s", way, text)
 				end()
@@ -313,16 +298,16 @@ func TestTwoTransactionsCanCheckAndThenInsert(t *testing.T) {
 	}
 }
 
-func TestTheFallbackReadsPendingDebitsWithoutWaiting(t *testing.T) {
+func TestTheFallbackLeavesOutPendingDebitsWithoutWaiting(t *testing.T) {
 	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	w := b.useFallback(t, fallbackMode{"account.n", true}, datasource.Config{LockWait: time.Second})
-	for _, want := range []string{"99", "98"} {
+	for range 2 {
 		ctx, end := b.begin(t)
 		defer end()
 		run(ctx, t, b.db, "UPDATE account SET n = n - 1 WHERE id = 1")
-		require.Equal(t, want, resultOf(b.db.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
+		require.Equal(t, "99", resultOf(b.db.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
 	}
-	require.Len(t, w.take(), 1)
+	require.Empty(t, w.take())
 }
 
 func TestTheFallbackRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {

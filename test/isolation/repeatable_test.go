@@ -34,39 +34,31 @@ func bankOnSQLite(t *testing.T) *bank {
 	return b
 }
 
-func TestRepeatableReadGivesThePlainResultOrRefusesTheQuery(t *testing.T) {
+func TestRepeatableReadGivesThePlainResult(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		w := b.useDefaults(t)
 		b.createFunctions(t)
-		check := func(text string, args []any, isRefused bool) {
+		check := func(text string, args []any) {
 			want := resultOf(b.plain.QueryContext(t.Context(), text, args...))
 			assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error {
-				if isRefused {
-					assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)
-				}
 				for way, query := range b.writableWays(t, text, args...) {
-					if isRefused {
-						assert.Regexp(t, `cannot be validated: the query \[.*AllowDirty`, query(ctx), "%s: %s", way, text)
-					} else {
-						assert.Equal(t, want, query(ctx), "%s: %s", way, text)
-					}
+					assert.Equal(t, want, query(ctx), "%s: %s", way, text)
 				}
 				return nil
 			}), text)
 		}
 		for _, q := range queries {
-			if (q.drivers == "" || strings.Contains(q.drivers, b.driver)) && !strings.Contains(q.text, " FOR ") {
-				text, args := b.withArguments(q.text)
-				check(text, args, q.locks == refused)
+			if (q.drivers == "" || strings.Contains(q.drivers, b.driver)) && !strings.Contains(q.text, " FOR ") && !strings.HasPrefix(q.text, "SET ") {
+				check(b.withArguments(q.text))
 			}
 		}
 		run(t.Context(), t, b.plain, "CREATE TABLE entry (id INT PRIMARY KEY)")
 		run(t.Context(), t, b.plain, "INSERT INTO entry SELECT a.id + 5 * b.id + 25 * c.id + 125 * d.id FROM account a, account b, account c, account d")
 		for _, list := range []string{"id", "count(*)", "sum(id)"} {
-			check("SELECT "+list+" FROM entry", nil, true)
-			check("SELECT "+list+" FROM entry WHERE id > 0", nil, true)
+			check("SELECT "+list+" FROM entry", nil)
+			check("SELECT "+list+" FROM entry WHERE id > 0", nil)
 		}
-		check("SELECT id, '"+strings.Repeat("x", 8000)+"' FROM entry", nil, true) // large enough to stream
+		check("SELECT id, '"+strings.Repeat("x", 8000)+"' FROM entry", nil) // large enough to stream
 		assert.Empty(t, w.take())
 	})
 }
@@ -87,7 +79,7 @@ func TestRepeatableReadNeverReturnsInconsistentValues(t *testing.T) {
 			snapshot := b.snapshot(ctx, t, true)
 			defer snapshot.Rollback()
 			b.commit(t, updateAccount)
-			assert.Regexp(t, "^7$|its snapshot may have", resultOf(snapshot.QueryContext(ctx, loadAccount)))
+			assert.Regexp(t, "^7$|its snapshot has values", resultOf(snapshot.QueryContext(ctx, loadAccount)))
 			return nil
 		}))
 	})

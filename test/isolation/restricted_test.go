@@ -65,32 +65,24 @@ func (b *bank) readBesideRollback(t *testing.T, q querier, query string) string 
 
 const firstBalance = "SELECT n FROM account WHERE id = 1"
 
-func TestRestrictedReadersAreProtectedOrToldWhy(t *testing.T) {
+func TestRestrictedReadersGetCommittedValues(t *testing.T) {
 	inEachServerBank(t, func(t *testing.T, b *bank) {
 		readOnly := map[string]string{"MariaDB": "tx_read_only=1", "MySQL": "transaction_read_only=1", "PostgreSQL": "default_transaction_read_only=on"}[b.name]
-		onMySQL := func(reason string) string { return map[string]string{"mysql": reason}[b.driver] }
-		showView := onMySQL(", SHOW VIEW")
+		showView := map[string]string{"mysql": ", SHOW VIEW"}[b.driver]
 		const ofView = "SELECT n FROM owned WHERE id = 1"
-		for name, c := range map[string]struct{ dsn, query, reason string }{
-			"read-only DSN":  {testenv.WithParameters(b.dsn, readOnly), firstBalance, ""},
-			"only SELECT":    {b.newUser(t, "SELECT ON account"), firstBalance, ""},
-			"both":           {testenv.WithParameters(b.newUser(t, "SELECT ON account"), readOnly), firstBalance, ""},
-			"some columns":   {b.newUser(t, "SELECT (id, n) ON account"), firstBalance, ""},
-			"hidden key":     {b.newUser(t, "SELECT (n) ON account"), "SELECT n FROM account WHERE n <= 100", "denied|may not read"},
-			"other key":      {b.newUser(t, "SELECT (code, n) ON account"), "SELECT n FROM account WHERE code = 1", "denied|may not read"},
-			"hidden view":    {b.newUser(t, "SELECT ON account", "SELECT ON owned"), ofView, onMySQL("SHOW VIEW")},
-			"only of a view": {b.newUser(t, "SELECT"+showView+" ON owned"), ofView, onMySQL("privileges")},
+		for name, c := range map[string]struct{ dsn, query string }{
+			"read-only DSN":  {testenv.WithParameters(b.dsn, readOnly), firstBalance},
+			"only SELECT":    {b.newUser(t, "SELECT ON account"), firstBalance},
+			"both":           {testenv.WithParameters(b.newUser(t, "SELECT ON account"), readOnly), firstBalance},
+			"some columns":   {b.newUser(t, "SELECT (id, n) ON account"), firstBalance},
+			"hidden key":     {b.newUser(t, "SELECT (n) ON account"), "SELECT n FROM account WHERE n <= 100"},
+			"other key":      {b.newUser(t, "SELECT (code, n) ON account"), "SELECT n FROM account WHERE code = 1"},
+			"hidden view":    {b.newUser(t, "SELECT ON account", "SELECT ON owned"), ofView},
+			"only of a view": {b.newUser(t, "SELECT"+showView+" ON owned"), ofView},
 		} {
 			b.dsn = c.dsn
-			w := b.useDefaults(t)
-			got := b.readBesideRollback(t, b.db, c.query)
-			if c.reason == "" {
-				assert.Equal(t, "100", got, name)
-				assert.Empty(t, w.take(), name)
-				continue
-			}
-			assert.Contains(t, []string{"70", "100"}, got, name)
-			assert.Regexp(t, c.reason, strings.Join(w.take(), ""), name)
+			b.useDefaults(t)
+			assert.Equal(t, "100", b.readBesideRollback(t, b.db, c.query), name)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package schedules
 
 import (
-	"database/sql"
 	"flag"
 	"os"
 	"strings"
@@ -23,33 +22,13 @@ type anomaly struct {
 }
 
 // anomalies lists all known anomalies. A schedule fails if it differs from plain transactions for any other reason.
-var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, unprovenWait, lateInsert}
+var anomalies = []*anomaly{plainRead, shortLock, lockedByRead, pendingDebit, unprovenWait}
 
 var plainRead = &anomaly{
 	text: "With `Without: client.CommittedReads`, a plain `SELECT` or a subquery sees undecided values, unless you set `LockReads`.",
 	witness: func(s *server) *scenario {
 		sc := pair(s.kind("update"), s.kind("select"), byKey, 0)
 		sc.settings.reads = unprotectedReads
-		return sc.at(s, autocommit, defaultLevel)
-	},
-}
-
-var unnamedRow = &anomaly{
-	text: "A statement that gives neither a primary key nor a unique value misses rows that an undecided transaction has deleted " +
-		"or moved out of the statement's condition. A value that the database computes does not count as given.",
-	witness: func(s *server) *scenario {
-		return pair(s.kind("update"), s.kind("update"), byCondition, 0).at(s, autocommit, defaultLevel)
-	},
-}
-
-var otherRow = &anomaly{
-	text: "A foreign key can refuse a statement because of an undecided change to the related row. " +
-		"For example, you cannot add a part to a cart that an undecided transaction has deleted.",
-	witness: func(s *server) *scenario {
-		sc := scenario{setup: oneCart, mirrored: true, programs: []program{
-			statements("delete the cart", "DELETE FROM cart WHERE id = :id"),
-			statements("add a part", "INSERT INTO part VALUES (:ownid, :id)"),
-		}}
 		return sc.at(s, autocommit, defaultLevel)
 	},
 }
@@ -77,7 +56,8 @@ var lockedByRead = &anomaly{
 }
 
 var pendingDebit = &anomaly{
-	text: "The `RETURNING` of a [counter's](counters.md#counters) debit includes the pending debits of other transactions.",
+	text: "The `RETURNING` of a [counter's](counters.md#counters) debit leaves out the pending debits of other transactions, " +
+		"so two debits can return the same value.",
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
 			return nil
@@ -90,30 +70,9 @@ var pendingDebit = &anomaly{
 
 var unprovenWait = &anomaly{
 	text: "Seata's coordinator, and Qiao [beside it or an older node](stores.md#beside-seata-or-an-older-node), do not remember rollbacks. " +
-		"There the statement reads its row again. " +
-		"It misses a rollback if another transaction immediately changes the row in the same way. " +
-		"It also misses one if it cannot run again, like a later statement on PostgreSQL that has failed or reads from a snapshot.",
+		"There a statement can miss a rollback that ends between the statement and its check.",
 	explains: func(sc *scenario, _ run) bool { return sc.settings.sharedStore },
-	witness: func(s *server) *scenario {
-		if s != postgreSQL {
-			return nil
-		}
-		sc := pair(s.kind("update"), s.kind("update"), byKey, 0)
-		sc.settings.sharedStore = true
-		return sc.at(s, later, otherDefault)
-	},
-}
-
-var lateInsert = &anomaly{
-	text: "On PostgreSQL under `REPEATABLE READ`, a query that locks its rows can show a transaction's update, " +
-		"and lack a row that the same transaction has inserted after the snapshot began. " +
-		"Unless you set `LockReads`, this cannot happen to a plain query that is the first statement of its local transaction.",
-	witness: func(s *server) *scenario {
-		if s != postgreSQL {
-			return nil
-		}
-		return fracturedReads(lockReads)[1].at(s, later, otherDefault)
-	},
+	witness:  func(*server) *scenario { return nil }, // Its schedules are in the full run only.
 }
 
 // witnesses returns the witness scenario of each anomaly on a server.
@@ -132,16 +91,11 @@ func explainingAnomaly(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
 	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
 	locksReads := sc.settings.reads == lockReads || sc.settings.sharedStore
-	keepsSnapshot := isLater || sc.settings.reads == lockReads
 	switch {
-	case sc.insertsLater && keepsSnapshot && locksReads && s == postgreSQL && sc.level == sql.LevelRepeatableRead:
-		return lateInsert
 	case sc.strict, sc.noLostUpdate:
 		return nil
 	case sc.witnessOf != nil:
 		admitted = []*anomaly{sc.witnessOf}
-	case sc.unnamed:
-		admitted = append(admitted, unnamedRow)
 	case sc.hasPlainRead && !locksReads:
 		return nil
 	case isLater && s == postgreSQL:

@@ -1,15 +1,18 @@
 package schedules
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -123,13 +126,47 @@ func (c *coordinator) TracksReads(context.Context) (bool, error) { return !c.sha
 
 func (c *coordinator) CheckRead(ctx context.Context, xid, resource, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	var checked ext.ReadChecked
-	began := time.Now().Add(-time.Duration(read.AgeMicros) * time.Microsecond)
-	decided, err := poll(c.actorOf(xid, lockKey), q.Cursor != 0, func() (decided ext.Decided, err error) {
-		read.AgeMicros = time.Since(began).Microseconds() // otherwise the outcome would depend on how long the scheduler delayed the request
-		decided, checked, err = c.Coordinator.(readTracker).CheckRead(ctx, xid, resource, lockKey, q, read)
+	if c.sharedStore {
+		return ext.Decided{}, checked, errors.ErrUnsupported
+	}
+	sent := time.Now()
+	polls := q.Cursor != 0 || read.Writers != nil && read.Writers.Await != ""
+	decided, err := poll(c.actorOf(xid, lockKey), polls, func() (decided ext.Decided, err error) {
+		decided, checked, err = c.Coordinator.(readTracker).CheckRead(ctx, xid, resource, lockKey, q, delayed(read, time.Since(sent)))
 		return decided, err
 	})
 	return decided, checked, err
+}
+
+// delayed returns a request as the SDK would send it later. Otherwise the outcome would depend on the scheduler's speed.
+func delayed(read ext.CheckRead, by time.Duration) ext.CheckRead {
+	read.AgeMicros += by.Microseconds()
+	if read.Writers != nil {
+		writers := *read.Writers
+		writers.SinceMicros += by.Microseconds()
+		writers.UntilMicros += by.Microseconds()
+		read.Writers = &writers
+	}
+	return read
+}
+
+// Status is how a statement on a shared store waits for the transaction that has written an undo record.
+func (c *coordinator) Status(ctx context.Context, holder string) (status protocol.GlobalStatus, err error) {
+	ask := func() (ext.Decided, error) {
+		status, err = c.Coordinator.(interface {
+			Status(context.Context, string) (protocol.GlobalStatus, error)
+		}).Status(ctx, holder)
+		if err == nil && status == protocol.StatusBegin {
+			return ext.Decided{}, &rm.LockConflict{Holder: holder}
+		}
+		return ext.Decided{}, err
+	}
+	if !bytes.Contains(debug.Stack(), []byte("(*Findings).Holder")) { // The request of a wait looks like any other.
+		_, _ = ask()
+		return status, err
+	}
+	_, conflict := poll(c.actorOf(xid.FromContext(ctx), ""), true /* polls */, ask)
+	return status, conflict
 }
 
 // CheckWrites need not be scheduled, because its rows are already locked.

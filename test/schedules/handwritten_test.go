@@ -60,6 +60,11 @@ func handWritten(s *server) (all []*scenario) {
 		add(twice("on duplicate key skip", byUnique), defaultLevel, first)
 	}
 
+	// The statements meet by a condition, or by a foreign key.
+	add(twice("update", byCondition), defaultLevel, autocommit)
+	deleteCart, addPart := statements("delete the cart", "DELETE FROM cart WHERE id = :id"), statements("add a part", "INSERT INTO part VALUES (:ownid, :id)")
+	add(scenario{programs: []program{deleteCart, addPart}, setup: oneCart, mirrored: true}, defaultLevel, autocommit)
+
 	// The statements spell a key differently from the table.
 	add(decimalKey.pair(s.kind(skip), s.kind(skip)), defaultLevel, autocommit)
 	add(dateKey.pair(s.kind("insert"), s.kind("insert")), defaultLevel, autocommit)

@@ -19,9 +19,8 @@ type scenario struct {
 	// levelByBeginTx means that the program passes the level to BeginTx. Otherwise the level is the session's default.
 	levelByBeginTx bool
 	settings       settings
-	// unnamed means that the statements do not identify their row by a key. strict means that the scenario admits no
-	// anomaly at all.
-	unnamed, strict bool
+	// strict means that the scenario admits no anomaly at all.
+	strict bool
 	// hasPlainRead means that one of a pair's statements is a plain query, so the read mode matters.
 	hasPlainRead bool
 	// noLostUpdate means that the outcome must match a serial order, even though plain transactions could lose an
@@ -99,7 +98,6 @@ func pair(one, other kind, by *addressing, variant int) scenario {
 	}
 	sc.hasPlainRead = one.isPlainRead() || other.isPlainRead()
 	sc.settings.scripts = one.isScript() || other.isScript()
-	sc.unnamed = by == byCondition
 	return sc
 }
 

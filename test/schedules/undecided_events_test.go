@@ -58,7 +58,8 @@ func (s *stage) checkBesideTransfers(t trial) (failure string) {
 			failure = wrongResult
 		case errorClass(b.err) != conflictClass:
 			failure = otherError
-		case mayRefuse(s.server, t, ending{}):
+		case mayRefuse(s.server, t, ending{}), s.server == postgreSQL && t.style.level == s.server.levels[1] && t.style.place.later:
+			// Nobody knows on which side of an old snapshot a commit lies that was made while the snapshot was taken.
 			continue
 		default:
 			failure = refusal

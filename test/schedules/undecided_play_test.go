@@ -281,7 +281,7 @@ func mayRefuse(srv *server, t trial, e ending) bool {
 	switch {
 	case t.topic.noWait:
 		return false
-	case t.topic.crash:
+	case t.topic.crash, t.topic.first && t.style.place.later:
 		return true
 	case t.topic.value("save") != "":
 		return t.topic.stale && e.commit || e.outlasts || frozen && t.style.place.local && !t.topic.apart

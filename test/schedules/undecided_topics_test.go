@@ -16,8 +16,8 @@ import (
 
 // topic is a section of a file in testdata/undecided, as one server sees it. The README there describes the format.
 type topic struct {
-	name                                string
-	noWait, simple, stale, apart, crash bool
+	name                                       string
+	noWait, simple, stale, first, apart, crash bool
 	// lines has the lines of each key, including the lines that the topic inherits from the start of its file.
 	lines map[string][]namedSQL
 }
@@ -77,7 +77,7 @@ func readTopics(t *testing.T, file string, s *server) (topics []*topic) {
 
 func newTopic(t *testing.T, header []string) *topic {
 	p := &topic{name: header[0], lines: map[string][]namedSQL{}}
-	options := map[string]*bool{"nowait": &p.noWait, "simple": &p.simple, "stale": &p.stale, "apart": &p.apart, "crash": &p.crash}
+	options := map[string]*bool{"nowait": &p.noWait, "simple": &p.simple, "stale": &p.stale, "first": &p.first, "apart": &p.apart, "crash": &p.crash}
 	for _, option := range header[1:] {
 		require.Contains(t, options, option)
 		*options[option] = true

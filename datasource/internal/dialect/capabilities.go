@@ -36,6 +36,8 @@ type Capabilities struct {
 	RollbackProves bool
 	// ExactSavepoints means that the names of savepoints are case-sensitive.
 	ExactSavepoints bool
+	// Schemas means that a database may have several schemas, so that the name in a lock key may be qualified.
+	Schemas bool
 	// XA means that the server has a two-phase commit of its own.
 	XA bool
 

@@ -59,6 +59,8 @@ type Syntax interface {
 
 	// Begin returns the statement that starts one of AT's internal write transactions.
 	Begin() string
+	// BeginSnapshot returns the statements that start a transaction whose queries all see the rows as of this moment.
+	BeginSnapshot() []string
 	// ForUpdate returns the clause that makes a SELECT lock its rows, and read their latest values instead of a
 	// snapshot. If of names a table, only that table's rows need to be locked.
 	ForUpdate(lock Lock, of string) string
@@ -73,6 +75,9 @@ type Syntax interface {
 	// first is the number of the first placeholder.
 	WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, first int) (string, []any)
 }
+
+// OtherDatabase precedes the name of the current database in the search path of a MySQL session that has left its own.
+const OtherDatabase = "database "
 
 // Lock is the strength of a row lock.
 type Lock uint8
@@ -100,10 +105,8 @@ type Scratch func(ctx context.Context, work func(Session) error) error
 // Function describes the behavior of the functions, or of the view, with a given name.
 type Function struct {
 	meta.Function
-	// Reads means that the function may read tables. The executor sets this field,
-	// and only if the data source protects its queries.
-	Reads bool
-	// Effects is filled in by the executor, and only if it chooses how to protect each query.
+	// The executor fills in Reads and Effects, if the data source protects its queries.
+	Reads meta.Reads
 	meta.Effects
 }
 

@@ -126,7 +126,7 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 // startPause begins the wait for the rows in a.takenRows. It sets a.pause and a.poll.
 func (a *autocommitCall) startPause(ctx context.Context) {
 	waiter := poolwatch.Waiter{XID: a.scope.XID}
-	idle := !a.conn.broken
+	idle := !a.conn.session.Broken
 	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, waiter, a.takenRows.Keys.String(), idle)
 	a.poll = func(next *Tx, wait time.Duration) (bool, error) {
 		err := next.locks.AwaitTaken(ctx, a.takenRows, wait)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
@@ -34,9 +35,6 @@ type Conn struct {
 	parsed lru.Cache[*sqlparse.Statement]
 	// tx is the open local transaction, or nil.
 	tx *Tx
-	// broken is true if the connection should be closed, because a ROLLBACK has failed or its server turned out to be a
-	// replica.
-	broken bool
 	// manual says how the application's own statements have taken control of transactions on this connection.
 	manual manualControl
 	// lastWrite is the result of the latest statement if that was a write in a tolerant scope, and otherwise nil.
@@ -128,7 +126,7 @@ func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Resu
 // nil.
 func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	c.session.CallBegan = time.Now()
-	if slices.ContainsFunc(statements, readsRowCount) { // A check of its functions' versions would replace that count.
+	if slices.ContainsFunc(statements, c.readsRowCount) { // A check of its functions' versions would replace that count.
 		c.session.CallBegan = time.Time{}
 	}
 	writes := slices.ContainsFunc(statements, func(r Request) bool { return plan.Writes(r.Parsed) })
@@ -167,44 +165,27 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 		// The statement may have changed the session's role or search path. Forget the schema checks, so that the next
 		// write probes its table again. That probe also reads the role and the search path.
 		c.session.DoubtPath()
+		c.session.NoteCustomized()
 		c.tx.schema.Forget()
 	}
 	result.Statement = r.Parsed
 	return result, c.withServerError(ctx, r, err)
 }
 
-// prepareCall prepares a statement for execution: it decides whether its reads must
-// be protected, orders its arguments, and looks up the functions that it calls. It
-// refuses the statement if AT cannot support its text, arguments or functions.
-//
-// Protecting a read keeps it from returning values that another global transaction
-// may still roll back. If the user has asked for that (LockReads), a query that
-// cannot be protected is refused. Otherwise it runs anyway, with a warning.
+// prepareCall prepares a statement for execution: it gathers the facts about its reads, orders its arguments, and looks up the
+// functions that it calls. It refuses the statement if AT cannot support its text, arguments or functions.
 func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
-	call.LocksReads, err = c.mustLockReads(ctx, scope, r.Parsed)
-	if call.LocksReads && c.source.ChoosesProtection() {
-		// canProtect takes mustLockReads's error as the obstacle, and may turn it into a warning.
-		call.LocksReads, err = c.canProtect(ctx, scope, r, err)
-	}
+	call.Facts, err = c.factsOf(ctx, scope, r.Parsed)
 	if err != nil {
-		return call, calls, strategy.ExplainRead(c.dialect, err)
+		return call, calls, err
 	}
-	if call.LocksReads && c.source.CommittedReads {
-		call.TracksReads, err = c.tracksReads(ctx)
-		if err != nil {
-			return call, calls, err
-		}
-	}
-	if call.LocksReads && c.source.ChoosesProtection() {
-		c.chooseProtection(ctx, scope, &call)
-	}
-
-	if plan.Protected(r.Parsed) || call.LocksReads {
+	if isProtected := plan.Protected(r.Parsed); isProtected || call.Facts.Need != read.None {
 		call.Args, err = c.positionalArgs(ctx, r)
-		if err != nil {
+		if err != nil && (isProtected || call.Facts.Need == read.Locked) {
 			return call, calls, err
 		}
+		call.Facts.Identified = call.Facts.Identified && err == nil // Leave the arguments of a query to the driver.
 	}
 	calls, err = c.checkCalls(ctx, scope, r.Parsed)
 	return call, calls, err
@@ -225,7 +206,7 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 		// A savepoint might begin a transaction, and the connection would return to the pool with that transaction
 		// open.
 		return Result{}, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
-	case !plan.Protected(st) && !call.LocksReads:
+	case !plan.Protected(st) && call.Facts.Need == read.None:
 		return c.session.Run(ctx, call.Request.Command(call.Fetch))
 	}
 	return c.executeAutocommit(ctx, scope, call)
@@ -237,7 +218,7 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 // afterwards. See txstate.AutocommitQuery.
 func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy.Call) (result Result, err error) {
 	kind := txstate.AutocommitStatement
-	if !plan.Protected(call.Request.Parsed) && (call.MayRunTwice || call.ChecksReads) {
+	if isBareQuery(call.Request.Parsed, call.Facts) {
 		kind = txstate.AutocommitQuery
 	} else {
 		// Buffer the rows, so that the caller can update each row on another connection while it iterates, as it can
@@ -304,7 +285,7 @@ func (c *Conn) BoundXID() (xid string, bound bool) {
 }
 
 // Idle reports whether the connection is usable and has no open transaction.
-func (c *Conn) Idle() bool { return c.tx == nil && !c.broken }
+func (c *Conn) Idle() bool { return c.tx == nil && !c.session.Broken }
 
 // Release must be called when the connection returns to its pool. It reports whether the connection may be reused.
 func (c *Conn) Release() bool {
@@ -312,7 +293,7 @@ func (c *Conn) Release() bool {
 		c.session.ForgetMigration()
 		c.source.forgetSchema()
 	}
-	return !c.broken
+	return !c.session.Broken
 }
 
 // Close calls closeDriver and discards any open transaction. The database rolls that transaction back when the

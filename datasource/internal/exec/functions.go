@@ -3,9 +3,9 @@ package exec
 import (
 	"cmp"
 	"context"
-	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
@@ -69,15 +69,8 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	if err := t.checkUsable(); err != nil {
 		return Result{}, err
 	}
-	// This query cannot lock the rows that it reads. Refuse it if the user has asked
-	// for such locks. Otherwise run it with a warning.
-	if call.LocksReads && t.conn.source.LockReads {
+	if call.Facts.Need == read.Locked {
 		return Result{}, refusal
-	}
-	if call.LocksReads {
-		if err := t.conn.admitUnprotected(ctx, t.state.Scope(), call.Request, refusal); err != nil {
-			return Result{}, err
-		}
 	}
 
 	t.state.Use() // From now on, AT must not restart the transaction.
@@ -92,16 +85,16 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 		return Result{}, err
 	}
 
-	result, err = s.Run(ctx, call.Request.Command(call.Fetch))
+	result, err = t.execute(ctx, call)
 	if sqlerr.ReadOnly(err) { // a function has tried to write
 		if err := checkpoint.Discard(ctx); err != nil {
 			t.recordError(err, false /* changed */)
 			return Result{}, err
 		}
+		t.state.Recover()
 		return Result{}, refusal
 	}
 	if err != nil {
-		t.recordError(err, false /* changed */)
 		return result, err
 	}
 	err = checkpoint.Release(ctx) // this also ends the read-only mode
@@ -109,9 +102,8 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	return result, err
 }
 
-var rowCountFunctions = regexp.MustCompile(`(?i)\b(FOUND_ROWS|ROW_COUNT)\s*\(`)
-
 // readsRowCount reports whether a statement with function calls asks MySQL about the previous statement's rows.
-func readsRowCount(r Request) bool {
-	return len(r.Parsed.Calls) > 0 && rowCountFunctions.MatchString(r.SQL)
+func (c *Conn) readsRowCount(r Request) bool {
+	mentions := func(name string) bool { return sqlparse.Mentions(c.dialect.ID(), c.session.QuoteMode(), r.SQL, name) }
+	return len(r.Parsed.Calls) > 0 && c.caps.ScanLocks && (mentions("FOUND_ROWS") || mentions("ROW_COUNT"))
 }

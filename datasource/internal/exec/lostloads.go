@@ -85,7 +85,7 @@ func (t *Tx) reportLostLoads(ctx context.Context) {
 		}
 		statement := protocol.Truncate(reads.Summary, maxLoggedQuery)
 		callfault.LostLoad(t.state.Scope().XID, statement)
-		if alreadyWarned := s.warnedLoads.update(statement, true /* member */); alreadyWarned {
+		if alreadyWarned := s.warnedLoads.swap(statement, true); alreadyWarned {
 			continue
 		}
 		s.Warnings.WarnContext(ctx, "a global transaction overwrites a column that it has loaded without its context, so it can lose an update",

@@ -1,7 +1,6 @@
 package exec
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
@@ -12,19 +11,6 @@ import (
 
 var errReadsNotChecked = fmt.Errorf("%w: the data source does not check its reads; take client.CommittedReads out of Without, "+
 	"or give the statement a context of datasource.AllowDirty", protocol.ErrCannotValidate)
-
-// admitUnprotected handles a query that AT cannot fully protect. It returns an error if the transaction has
-// repeatable reads, and otherwise logs a warning. It does nothing if obstacle is nil.
-func (c *Conn) admitUnprotected(ctx context.Context, scope Scope, r Request, obstacle error) error {
-	if obstacle == nil {
-		return nil
-	}
-	if scope.Repeatable() {
-		return cannotValidate(r, obstacle)
-	}
-	c.warnUnprotected(ctx, r, obstacle)
-	return nil
-}
 
 // cannotValidate does not wrap the obstacle, which might be taken for a reason to retry.
 func cannotValidate(r Request, obstacle error) error {

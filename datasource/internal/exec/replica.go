@@ -69,7 +69,7 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 		return err
 	case s.CommittedReads && replica:
 		// After a failover, only a new connection reaches the new primary.
-		c.broken = true
+		c.session.Broken = true
 		return fmt.Errorf("%s: %w: %s", resource, ErrReplicaRead, replicaRemedy)
 	case replica && !s.warnedOfReplica.Swap(true):
 		s.Warnings.WarnContext(ctx, ErrReplicaRead.Error(), "remedy", replicaRemedy, "resource", resource)

@@ -47,8 +47,8 @@ func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 			return nil, err
 		}
 	}
-	// The check at the coordinator, which replaces the locks of a plain query, leaves out correlated subqueries.
-	if c.source.ChoosesProtection() && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
+	// The rows of a correlated subquery stay unlisted, but those of the outer query need not.
+	if !c.source.LockReads && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
 		st.Reads.OmitCorrelated()
 	}
 	return st, nil

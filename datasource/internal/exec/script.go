@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -16,7 +16,7 @@ import (
 
 // splitScript splits a request's text into statements, and parses all of them before
 // any runs. A script is such a list of statements. If no statement needs AT's
-// protection (undo records or global locks), splitScript returns the text as a
+// protection (undo records, global locks or a check of its reads), splitScript returns the text as a
 // single request, so that the driver delivers the results as usual.
 func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
 	if r.Parsed != nil {
@@ -43,7 +43,6 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 
 	whole := &sqlparse.Statement{Kind: sqlparse.Local} // stands for the unsplit text
 	protected := false
-	var queries []Request // the queries that can be protected only if the text is split
 	for i, text := range texts {
 		st, err := c.parseCached(text)
 		if err != nil {
@@ -52,26 +51,17 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 		if st.SetsSQLMode {
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
-		locksReads, err := c.mustLockReads(ctx, scope, st)
-		if locksReads && c.source.ChoosesProtection() {
-			// The query does not force a split, because some drivers can run a whole text that could not be run in parts.
-			queries = append(queries, Request{SQL: text, Parsed: st})
-			locksReads = false
-		} else if err != nil {
-			return nil, fmt.Errorf("statement %d of the text: %w", i+1, strategy.ExplainRead(c.dialect, err))
+		facts, err := c.factsOf(ctx, scope, st)
+		if err != nil {
+			return nil, fmt.Errorf("statement %d of the text: %w", i+1, err)
 		}
-		protected = protected || locksReads || plan.Protected(st) || st.Savepoint.Verb != 0
+		protected = protected || facts.Need != read.None || plan.Protected(st) || st.Savepoint.Verb != 0
 		script = append(script, Request{SQL: text, Query: r.Query, Parsed: st})
 		whole.Calls = append(whole.Calls, st.Calls...)
 	}
 
 	r.Parsed = whole
 	if !protected {
-		for _, query := range queries {
-			if err := c.admitUnprotected(ctx, scope, query, errSeveralQueries); err != nil {
-				return nil, err
-			}
-		}
 		return []Request{r}, nil
 	}
 	return script, c.distributeArgs(ctx, script, r.Args)
@@ -122,7 +112,7 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 	// With AtomicScripts, as on PostgreSQL, the server would run the whole text as
 	// one transaction. So AT does that too.
 	switch {
-	case c.caps.AtomicScripts && script[0].Query:
+	case c.caps.AtomicScripts && script[0].Query && slices.ContainsFunc(script, func(r Request) bool { return plan.Protected(r.Parsed) }):
 		err = sqlparse.Refuse("several statements in one text, run as a query, which "+c.dialect.ID().String()+" does not prepare",
 			"use Exec, or run them one by one")
 	case c.caps.AtomicScripts && c.tx == nil:

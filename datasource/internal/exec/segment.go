@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -91,9 +92,9 @@ func (t *Tx) addToSegment(ctx context.Context, segment *strategy.Segment, r Requ
 	if err != nil {
 		return false, err
 	}
-	// Exclude a statement that locks the rows it reads, or whose functions may write
-	// or change settings.
-	if call.LocksReads || calls.Unproven != nil || calls.Set {
+	// Exclude a statement with a query, or whose functions may write or change settings.
+	call.Reading = read.Decide(call.Facts, read.History{})
+	if call.Facts.Shape != read.NoQuery || calls.Unproven != nil || calls.Set {
 		return false, nil
 	}
 	return segment.Add(ctx, call)

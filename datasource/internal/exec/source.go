@@ -11,8 +11,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/undecided"
 	"github.com/qiao-tx/qiao/datasource/internal/hybrid"
 )
 
@@ -22,18 +24,20 @@ type Source struct {
 
 	schemas schemacheck.Cache
 	locks   rowlock.Shared
+	changes undecided.Cache
 	// These sets serve the protection of queries from uncommitted values. They are
 	// keyed by the statement's text without its values.
 	//
-	//   - warnedStatements holds the statements that have run unprotected, and have been warned about.
+	//   - warnedStatements holds the statements that have been warned about.
 	//   - reloadedQueries holds the queries whose tables were reloaded since their last successful check.
-	//   - oversizedQueries holds the queries whose last result had too many rows to check.
-	warnedStatements, reloadedQueries, oversizedQueries statementSet
+	//   - oversizedQueries holds the queries whose last result had too many rows to list.
+	warnedStatements, reloadedQueries, oversizedQueries byStatement[bool]
 	warnedOfFallback                                    sync.Once
+	forecasts                                           byStatement[read.Forecast]
 	// writtenTables is the set of the names of the tables that global transactions have written. See noteLookups.
 	writtenTables sync.Map
 	// warnedLoads holds the queries that reportLostLoads has logged.
-	warnedLoads statementSet
+	warnedLoads byStatement[bool]
 	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is
 	// never set under CommittedReads, which refuses such queries instead.
 	warnedOfReplica atomic.Bool

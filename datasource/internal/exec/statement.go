@@ -2,9 +2,9 @@ package exec
 
 import (
 	"context"
-	"errors"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -16,7 +16,7 @@ import (
 //
 // Each attempt has up to five stages:
 //
-//  1. If the data source protects reads, the statement's queries lock their rows or have them checked.
+//  1. The statement's queries lock their rows or have them checked, as package read decides. A plain query ends here.
 //  2. The planner chooses a strategy: the way in which the changed rows are saved for a rollback.
 //  3. The rows are reserved in the coordinator's lock queue. A granted reservation is called a grant.
 //  4. The strategy runs the statement.
@@ -39,29 +39,24 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	t.answers.StartStatement(call.Request.SQL)
 	earlierGrants := t.locks.Grants()
 
-	// CommittedReads falls back to weaker protection instead of refusing a query. That needs state across attempts.
-	var read *committedRead
-	if call.LocksReads && t.conn.source.ChoosesProtection() {
-		read = t.newCommittedRead(call)
-		defer read.close()
-	}
-	// Under LockReads, CommittedReads still needs the values that a query has read, to refuse a lost update.
-	st := call.Request.Parsed
-	wantsValues := call.LocksReads && t.conn.source.CommittedReads && !plan.Writes(st) && st.Reads.Lock == ""
+	var r reading
+	defer r.close()
 	var s statement
+	facts := call.Facts
+	if facts.Shape == read.Plain {
+		r.history.Expected = t.conn.source.forecasts.get(call.Request.Parsed.Reads.Summary).Expected
+	}
 	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
+		call.Facts = t.currentFacts(ctx, call.Request.Parsed, facts, r.history)
+		call.Reading = read.Decide(call.Facts, r.history)
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
-		var err error
-		switch {
-		case read != nil:
-			err = s.tryCommittedRead(ctx, a, call, read)
-		case wantsValues:
-			err = s.lockWithValues(ctx, a, call)
-			wantsValues = !errors.Is(err, retry.NeedsLocks)
-		default:
-			err = s.try(ctx, call)
+		t.locks.SetSkipping(r.skipsHeldRows(call))
+		err := s.read(ctx, a, &r)
+		if r.skipsHeldRows(call) {
+			err = s.skipHeldRows(ctx, a, &r, &call, err)
 		}
+		t.locks.SetSkipping(false)
 		t.conn.session.TakeChecks() // Drop any schema checks that were queued but not sent.
 		if err == nil {
 			s.releaseUnmatched(ctx, earlierGrants)
@@ -69,6 +64,9 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		err = t.answers.CheckStatement(ctx, s.step, err)
 		if err == nil && s.recordValues != nil {
 			err = s.recordValues()
+		}
+		if err == nil {
+			err = t.answers.AddBackDebits(ctx, s.step, &s.result)
 		}
 		return s.describeFailure(a, err), err
 	})
@@ -90,36 +88,8 @@ type statement struct {
 	tx     *Tx
 	step   *strategy.Step
 	result Result
-	// recordValues is set by lockWithValues. It is called once the answer has been checked.
+	// recordValues is set for a query that has locked its rows. It is called once the answer has been checked.
 	recordValues func() error
-}
-
-// try locks the rows that the statement reads, if LockReads requires that. It then plans and runs the statement, unless
-// that is a query and has already run.
-func (s *statement) try(ctx context.Context, call strategy.Call) (err error) {
-	t := s.tx
-	if s.step.LocksReads {
-		s.result, err = s.lockReads(ctx)
-		if err != nil {
-			return strategy.ExplainRead(t.conn.dialect, err)
-		}
-		if !plan.Writes(s.step.Statement) {
-			return s.supersedeReads(ctx, call)
-		}
-	}
-	return s.planAndRun(ctx)
-}
-
-// lockReads plans the statement's queries, and locks their rows; see strategy.Step.LockReads.
-func (s *statement) lockReads(ctx context.Context) (Result, error) {
-	selections, err := s.step.PlanSelections(ctx)
-	if err != nil {
-		return Result{}, err
-	}
-	if err := s.tx.dropCatalogSnapshot(); err != nil {
-		return Result{}, err
-	}
-	return s.step.LockReads(ctx, selections, s.tx.answers.LookAhead)
 }
 
 // dropCatalogSnapshot restarts the transaction if planning may have started its snapshot by reading the catalogue. The
@@ -131,49 +101,13 @@ func (t *Tx) dropCatalogSnapshot() error {
 	return nil
 }
 
-// lockWithValues runs a plain query under LockReads, and collects the values that it returns. Global locks do not stop a
-// writer outside of global transactions, so only these values show that a later write would lose that writer's update.
-//
-// If the hidden copies of the values may have made the query fail, it returns retry.NeedsLocks. The next attempt then
-// selects only the keys.
-func (s *statement) lockWithValues(ctx context.Context, a *attempt.Attempt, call strategy.Call) error {
-	t := s.tx
-	s.step.WantsValues = true
-	obstacle, err := s.runProtectedRead(ctx, a, func() (Result, error) {
-		result, err := s.lockReads(ctx)
-		if err != nil {
-			return result, err
-		}
-		s.recordValues, err = t.answers.CollectValues(ctx, s.step, call)
-		return result, err
-	})
-	if err != nil {
-		return strategy.ExplainRead(t.conn.dialect, err)
-	}
-	alreadyReloaded := t.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, obstacle != nil /* member */)
-	if obstacle == nil {
-		return nil
-	}
-	a.RefusedByCache = false
-	if !alreadyReloaded && a.Failure(retry.Statement, obstacle).StaleTables > 0 { // a hidden column may have been dropped
-		a.InvalidateTables()
-		return retry.SchemaChanged
-	}
-	return retry.NeedsLocks
-}
-
-// supersedeReads records a query that has its own locking clause; see answer.Checker.SupersedeReads.
-func (s *statement) supersedeReads(ctx context.Context, call strategy.Call) error {
-	if !s.tx.conn.source.CommittedReads || s.step.Statement.Reads.Lock == "" {
-		return nil
-	}
-	return s.tx.answers.SupersedeReads(ctx, s.step, call)
-}
-
 // planAndRun plans the statement, reserves its rows and runs its strategy. It takes no locks for reads.
 func (s *statement) planAndRun(ctx context.Context) error {
 	t := s.tx
 	if err := s.step.MakePlan(ctx); err != nil {
+		return err
+	}
+	if err := t.answers.GuardAhead(ctx, s.step, nil); err != nil {
 		return err
 	}
 	if err := t.dropCatalogSnapshot(); err != nil {
@@ -185,7 +119,7 @@ func (s *statement) planAndRun(ctx context.Context) error {
 	if err := s.reserveAndRun(ctx); err != nil {
 		return err
 	}
-	if !s.step.ChangesRows() || !s.step.TouchesRows() {
+	if !s.step.ChangesRows() || !s.step.TouchesRows() && !s.step.MayCollide() {
 		return nil
 	}
 	// A first statement may have changed rows that were not known in advance.
@@ -195,6 +129,9 @@ func (s *statement) planAndRun(ctx context.Context) error {
 
 // Run runs the planned strategy and stores its result. It implements rowlock.Speculator.
 func (s *statement) Run(ctx context.Context) (err error) {
+	if err := s.tx.answers.MarkIfRisky(ctx, s.step); err != nil {
+		return err
+	}
 	s.result, err = s.step.Run(ctx)
 	return err
 }

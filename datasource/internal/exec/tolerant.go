@@ -272,7 +272,7 @@ func (c *Conn) Bypass(ctx context.Context, work string) error {
 func (c *Conn) reportBypass(ctx context.Context, statement string, obstacle error) {
 	message := "a callback such as a saga step or TCC function writes without regard to global locks that are taken meanwhile, and can block another transaction's rollback"
 	remedy := "pass a context of datasource.WithGlobalLocks to refuse such a write, or of datasource.WithoutGlobalLocks if no AT transaction changes its rows"
-	if c.source.warnedStatements.update(message+statement, true /* member */) {
+	if c.source.warnedStatements.swap(message+statement, true) {
 		return
 	}
 	if errors.Is(obstacle, sqlparse.ErrSyntax) {

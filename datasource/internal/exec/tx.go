@@ -79,7 +79,7 @@ func (c *Conn) newTx(kind txstate.Kind, scope Scope) *Tx {
 	t := &Tx{conn: c, state: txstate.New(kind, scope)}
 	t.locks = c.source.locks.Locker(&c.session, &t.journal, &t.state)
 	t.schema = c.source.schemas.Checker(&c.session, &t.state)
-	t.answers = answer.NewChecker(answerTx{t}, &t.state, &c.session)
+	t.answers = answer.NewChecker(answerTx{t}, &t.state, &c.session, &t.journal, &c.source.changes)
 	return t
 }
 
@@ -99,8 +99,8 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	t.options = options
 	t.joinable = !nested && xid.Owner(ctx) == ""
 	t.allowsDirty = sqlctx.AllowsDirty(ctx)
-	if c.session.Unsettled() {
-		// A SET TRANSACTION before BEGIN applies to one transaction only, so a restart would lose it. Forbid restarts.
+	if c.session.Unsettled() && c.caps.ScanLocks {
+		// MySQL's SET TRANSACTION before BEGIN applies to one transaction only, so a restart would lose it. Forbid restarts.
 		t.state.Use()
 	}
 	return t, t.begin(ctx)
@@ -126,6 +126,7 @@ func (t *Tx) open(ctx context.Context) error {
 	c := t.conn
 	t.journal = journal.New(&c.source.Config)
 	t.began = time.Now()
+	c.session.NoteBegin()
 	if c.caps.TransactionalSettings {
 		// The role and the search path may have ended with the previous transaction,
 		// so read them again when needed.
@@ -326,7 +327,7 @@ func (t *Tx) rollback() error {
 	t.forgetUndoneDDL()
 	err := t.driverTx.Rollback()
 	if err != nil {
-		t.conn.broken = true
+		t.conn.session.Broken = true
 	}
 	return err
 }

@@ -2,51 +2,12 @@ package exec
 
 import (
 	"context"
-	"errors"
-	"hash/maphash"
-	"slices"
-	"strings"
-	"sync"
 
-	"github.com/qiao-tx/qiao/datasource/sqlparse"
-	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-const (
-	// statementsPerGeneration bounds the memory of a statementSet.
-	statementsPerGeneration = 4096
-	// maxLoggedQuery limits the length of a statement's text in a warning.
-	maxLoggedQuery = 500
-)
-
-// statementSet is a bounded set of statement texts, stored as hashes. It forgets texts that have not been used
-// recently. It is safe for concurrent use.
-type statementSet struct {
-	mu      sync.Mutex
-	members aging.Map[uint64, bool]
-}
-
-var querySeed = maphash.MakeSeed()
-
-func (s *statementSet) has(statement string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.members.Get(maphash.String(querySeed, statement))
-}
-
-// update adds the statement to the set if member is true, and removes it otherwise. It reports whether the statement
-// was a member before.
-func (s *statementSet) update(statement string, member bool) (wasMember bool) {
-	key := maphash.String(querySeed, statement)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	wasMember = s.members.Get(key)
-	if member || wasMember {
-		s.members.PutBounded(key, member, statementsPerGeneration)
-	}
-	return wasMember
-}
+// maxLoggedQuery limits the length of a statement's text in a warning.
+const maxLoggedQuery = 500
 
 // warnOfFallback warns, once for the data source, that the coordinator does not track reads, so that queries lock their
 // rows instead.
@@ -60,31 +21,13 @@ func (c *Conn) warnOfFallback(ctx context.Context) {
 	})
 }
 
-// warnUnprotected warns that the queries of a statement can be neither locked nor
-// checked. obstacle is the reason. It warns once for each statement, and reports
-// whether this call logged the warning.
-func (c *Conn) warnUnprotected(ctx context.Context, r Request, obstacle error) bool {
-	const message = "a query is not fully checked, so it may return a value that is rolled back later, and a write that depends on it can lose an update"
-	statement := r.Parsed.Reads.Summary
-	alreadyWarned := c.source.warnedStatements.update(statement, true /* member */)
-	if alreadyWarned {
-		return false
+// warnOfExposedSave warns, once for each query, that a coordinator which does not track reads cannot check a save of the
+// query's values. It does nothing if reason is nil.
+func (c *Conn) warnOfExposedSave(ctx context.Context, query string, reason error) {
+	if reason == nil || c.source.warnedStatements.swap(query, true) {
+		return
 	}
-	var tables []string
-	for _, sel := range r.Parsed.Reads.Selects {
-		for _, t := range sel.Tables {
-			tables = append(tables, t.Table)
-		}
-	}
-	slices.Sort(tables)
-	reason := obstacle.Error()
-	if refusal, ok := errors.AsType[*sqlparse.Unsupported](obstacle); ok {
-		reason = refusal.Reason
-	}
-	c.source.Warnings.WarnContext(ctx, message,
-		"table", strings.Join(slices.Compact(tables), ","), "statement", protocol.Truncate(statement, maxLoggedQuery), "reason", reason,
-		"remedy", "read the rows with FOR UPDATE in the local transaction that writes; if no write depends on them, pass a context of "+
-			"datasource.AllowDirty; to refuse queries that cannot lock, set Config.Isolation to datasource.LockReads",
-		"resource", protocol.HideCredentials(c.source.ResourceID))
-	return true
+	c.source.Warnings.WarnContext(ctx, "a query has returned committed values, but a save of them is checked only if it uses the same data source",
+		"statement", protocol.Truncate(query, maxLoggedQuery), "reason", reason.Error(),
+		"remedy", "use Qiao's coordinator, or save with a condition on the old value", "resource", protocol.HideCredentials(c.source.ResourceID))
 }

@@ -34,7 +34,7 @@ type Options struct {
 	// for this pool because of its connection limit.
 	Displaces *Pool
 	// AsApplication skips AT's session setup, so that sessions have only the DSN's settings and can run the
-	// application's queries.
+	// application's queries. Their transactions read from a snapshot.
 	AsApplication bool
 	// Budget is the data source's share of the database server's connections. Nil
 	// means no limit.
@@ -153,8 +153,14 @@ func (p *Pool) Do(ctx context.Context, work func(*Session) error) error {
 // InTransaction runs work in a transaction, and commits if it succeeds.
 func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) error) error {
 	return p.Do(ctx, func(s *Session) error {
-		if err := p.ExecWhenFree(ctx, s, p.dialect.Begin()); err != nil {
-			return err
+		begin := []string{p.dialect.Begin()}
+		if p.options.AsApplication {
+			begin = p.dialect.BeginSnapshot()
+		}
+		for _, statement := range begin {
+			if err := p.ExecWhenFree(ctx, s, statement); err != nil {
+				return err
+			}
 		}
 		s.aborts, _ = p.dialect.(dialect.AbortDetector)
 		err := work(s)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
 // Holder summarizes the undo records of one global transaction.
@@ -43,7 +44,7 @@ func (l *Log) Holders(ctx context.Context, s dialect.Session) (holders []Holder,
 			if err != nil {
 				return nil, err
 			}
-			holders[len(holders)-1].add(last.BranchID, l.decodeRow(row[2], row[3]))
+			holders[len(holders)-1].add(last.BranchID, l.decodeRow(row[2], row[3], undo.MaxSize))
 		}
 		if len(rows) < maxOthers {
 			return holders, nil

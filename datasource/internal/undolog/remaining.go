@@ -45,22 +45,9 @@ func (l *Log) readAll(ctx context.Context, s dialect.Session, comparison, xid st
 		return nil, false, nil
 	}
 	for _, row := range rows {
-		if record := l.decodeRow(row[0], row[1]); record != nil { // An unreadable record only makes the result incomplete.
+		if record := l.decodeRow(row[0], row[1], undo.MaxSize); record != nil { // An unreadable record only makes the result incomplete.
 			records = append(records, record)
 		}
 	}
 	return records, len(records) == len(rows), nil
-}
-
-// decodeRow decodes the columns context and rollback_info. It returns nil if they do not hold a whole, readable record.
-func (l *Log) decodeRow(contextColumn, content any) *Stored {
-	format, err := undo.ParseContext(dialect.Text(contextColumn))
-	if err != nil || format.Readable() != nil {
-		return nil
-	}
-	record, err := l.decode(format, []byte(dialect.Text(content)))
-	if err != nil {
-		return nil
-	}
-	return record
 }

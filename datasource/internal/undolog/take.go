@@ -99,7 +99,7 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 		content = append(content, dialect.Text(rows[0][0])...)
 	}
 
-	stored, err := l.decode(format, content)
+	stored, err := l.decode(format, content, undo.MaxSize)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -109,14 +109,14 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 	return stored, append(parts, key), nil
 }
 
-// decode decompresses and decodes the content of a record.
-func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
+// decode decompresses the content of a record to at most limit bytes, and decodes it.
+func (l *Log) decode(format undo.Context, content []byte, limit int) (*Stored, error) {
 	if format.Compressor != "" {
 		id, err := compress.ByName(format.Compressor)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w; set client.undo.compress.type=zip in the Java services on this database", undo.ErrForeign, err)
 		}
-		content, err = l.compressors.Expand(nil, id, content, undo.MaxSize)
+		content, err = l.compressors.Expand(nil, id, content, limit)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", undo.ErrUndecodable, err)
 		}

@@ -39,7 +39,7 @@ func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, er
 	if d.isOwnDatabase(name) {
 		return "", nil
 	}
-	return "database " + name, sqlparse.Refuse(
+	return dialect.OtherDatabase + name, sqlparse.Refuse(
 		fmt.Sprintf("the connection is in the database %q, by a USE, and a rollback would look for its changes in %s", name, d.database),
 		"open a data source for each database, and leave USE out")
 }

@@ -39,6 +39,10 @@ func (*Dialect) LastStatementFunction(name string, _ bool) string {
 func (*Dialect) Begin() string                         { return "START TRANSACTION" }
 func (*Dialect) ForUpdate(dialect.Lock, string) string { return " FOR UPDATE" }
 
+func (*Dialect) BeginSnapshot() []string {
+	return []string{"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION WITH CONSISTENT SNAPSHOT"}
+}
+
 // NoLimit returns a LIMIT clause that overrides sql_select_limit.
 func (*Dialect) NoLimit() string { return " LIMIT 9223372036854775807" }
 

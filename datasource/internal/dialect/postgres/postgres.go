@@ -32,7 +32,7 @@ func New() *Dialect {
 	return &Dialect{
 		Codec: dialect.Codec{Dialect: schema.PostgreSQL}, tables: meta.New(schema.PostgreSQL),
 		caps: dialect.Capabilities{
-			RowLocks: true, ErrorAborts: true, ExactSavepoints: true, XA: true, ReturnsImages: true, ShortRows: true,
+			RowLocks: true, Schemas: true, ErrorAborts: true, ExactSavepoints: true, XA: true, ReturnsImages: true, ShortRows: true,
 			TransactionalDDL: true, TransactionalSettings: true, Pipelining: true, AtomicScripts: true, InsertReturns: true, StatementTriggers: true,
 			MaxKeys: math.MaxInt32, // keys are passed as arrays, so there is no limit
 		},

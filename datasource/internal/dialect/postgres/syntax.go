@@ -30,6 +30,10 @@ func (*Dialect) CheckSchema(_, _ string) error { return nil }
 func (*Dialect) Begin() string                 { return "BEGIN ISOLATION LEVEL READ COMMITTED" }
 func (*Dialect) NoLimit() string               { return "" }
 
+func (*Dialect) BeginSnapshot() []string {
+	return []string{"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT"}
+}
+
 func (d *Dialect) ForUpdate(lock dialect.Lock, of string) string {
 	if of != "" {
 		of = " OF " + d.Quote(of)

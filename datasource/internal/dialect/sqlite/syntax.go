@@ -28,6 +28,10 @@ func (*Dialect) LastStatementFunction(name string, afterUndoRecord bool) string 
 // for the write lock later.
 func (*Dialect) Begin() string { return "BEGIN IMMEDIATE" }
 
+func (*Dialect) BeginSnapshot() []string {
+	return []string{"BEGIN", "SELECT 1 FROM main.undo_log LIMIT 1"}
+}
+
 func (*Dialect) CheckSchema(_, _ string) error         { return nil }
 func (*Dialect) ForUpdate(dialect.Lock, string) string { return "" }
 func (*Dialect) NoLimit() string                       { return "" }

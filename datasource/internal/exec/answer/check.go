@@ -154,7 +154,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, mode rerunMode) erro
 		case mode == rerunNever:
 			return a.resolveWithoutRerun(ctx, w, result, waited)
 		case w.needsConfirmingRead() && len(a.unconfirmed) >= maxUnconfirmed:
-			return a.warn(ctx, d, errors.New("no two of its attempts have given the same answer about the same rows"))
+			return nil // Each attempt has generated new keys, which no other transaction has held.
 		default:
 			return a.runAgain(w, mode)
 		}
@@ -185,25 +185,19 @@ func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
 }
 
 // resolveWithoutRerun decides the outcome for a statement that cannot run again, and whose answer a recheck has not
-// confirmed. It fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a
-// warning, or is left to failUnproven. An unknown result is accepted silently if there
-// was no sign of a holder, and so is an answer from a snapshot without uncommitted
-// changes.
+// confirmed. The answer stands if it comes from a snapshot without uncommitted changes. Without a sign of a holder, so does an
+// answer that cannot be rechecked, and an error, which may have another cause than the named rows.
 func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
 	case validatesAnswer(ctx, w.step):
 		return a.wrongAnswerError(w, &rm.LockConflict{Message: "another transaction has changed a row that the statement has left unchanged"})
-	case result == answerUnknown && !metHolder, a.hasCleanSnapshot(ctx, w):
+	case (result == answerUnknown || w.failure != nil) && !metHolder, a.hasCleanSnapshot(ctx, w):
 		return nil
 	case result == otherAnswer && metHolder:
 		return a.wrongAnswerError(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
 	}
-	reason := errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile")
-	if !metHolder {
-		return a.warn(ctx, w.dependency, reason)
-	}
-	return a.failUnproven(ctx, w.dependency, reason)
+	return a.failUnproven(ctx, w.dependency, errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile"))
 }
 
 // hasCleanSnapshot reports whether the statement has read from a snapshot that contains no other transaction's undo
@@ -288,14 +282,14 @@ func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seenAt t
 	}}
 }
 
-// accept records that a later attempt may give the answer of d without another check. warning is nil if the answer is
+// accept records that a later attempt may give the answer of d without another check. doubt is nil if the answer is
 // proven.
-func (a *Checker) accept(d *dependency, warning error) {
+func (a *Checker) accept(d *dependency, doubt error) {
 	if a.accepted == nil {
 		a.accepted = map[string]error{}
 		a.unconfirmed = map[string]bool{}
 	}
-	a.accepted[d.identity()] = warning
+	a.accepted[d.identity()] = doubt
 }
 
 // giveUp handles a wait that has ended without a decision. It fails the statement if the answer is known to be wrong,
@@ -312,36 +306,23 @@ func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) e
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }
 
-// failUnproven fails a statement whose answer is unproven because of another transaction or a fault, so that a retry
-// could succeed. If reason is nil, it does nothing. If the rows cannot be read again, which could happen on every
-// retry, the answer stands with a warning.
+// failUnproven fails a statement whose answer is unproven, unless reason is nil.
+//
+// A saga step or a TCC function must continue without a coordinator. Its answer then stands, and is reported as a hazard.
 func (a *Checker) failUnproven(ctx context.Context, d *dependency, reason error) error {
-	if reason == nil || errors.Is(reason, errRowsUnreadable) {
-		return a.warn(ctx, d, reason)
-	}
-	if !errors.Is(reason, rm.ErrLockConflict) {
-		if a.state.Scope().Callback() { // A saga must continue without a coordinator.
-			return a.warn(ctx, d, reason)
-		}
+	table := d.target.Table.Name
+	switch {
+	case reason == nil:
+		return nil
+	case errors.Is(reason, rm.ErrLockConflict):
+	case a.state.Scope().Callback():
+		cause := fmt.Sprintf("a statement on table %s of %s has answered from a row that may be undecided, because %v",
+			table, protocol.HideCredentials(a.conn.Source.ResourceID), reason)
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: table, Cause: cause})
+		return nil
+	default:
 		reason = &rm.LockConflict{Message: reason.Error()}
 	}
 	return fmt.Errorf("table %s: the statement's answer rests on a row that may be undecided; "+
-		"roll the local transaction back, and run it again: %w", d.target.Table.Name, reason)
-}
-
-// warn reports a hazard (a sign that the transaction may not be atomic) for an
-// answer that stands without a proof, unless reason is nil. With repeatable reads, it returns an error instead.
-func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
-	if reason == nil {
-		return nil
-	}
-	if validatesAnswer(ctx, d.step) {
-		return fmt.Errorf("%w: the statement [%s] has left a row unchanged, and %v; select the row by its primary key first, and change it only if necessary",
-			protocol.ErrCannotValidate, summaryOf(d.step), reason)
-	}
-	table := d.target.Table.Name
-	cause := fmt.Sprintf("a statement on table %s of %s has answered from a row that may be undecided, because %v",
-		table, protocol.HideCredentials(a.conn.Source.ResourceID), reason)
-	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: table, Cause: cause})
-	return nil
+		"roll the local transaction back, and run it again: %w", table, reason)
 }

@@ -22,12 +22,15 @@ import (
 	"context"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/undecided"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/committed"
 )
 
 // Tx gives a check access to the statement's local transaction. Package exec implements it.
@@ -42,6 +45,8 @@ type Tx interface {
 	EndEarly(commit bool) error
 	// WithoutAbort runs query so that its failure does not abort the transaction, and returns its error.
 	WithoutAbort(ctx context.Context, query func() error) error
+	// Catalog returns a new catalogue for one attempt at a statement.
+	Catalog(ctx context.Context) committed.Catalog
 }
 
 // Undecided is the error that asks the executor to roll the transaction back, call Wait, and run the statement again in
@@ -61,7 +66,15 @@ type Checker struct {
 	tx    Tx
 	state txstate.View
 	conn  *session.Session
+	// changes holds the changes of other transactions, and own those of this one.
+	changes *undecided.Cache
+	own     undecided.Own
+	guard   guard
+	call
+}
 
+// call holds the state of one statement, or of one call; see StartCall.
+type call struct {
 	// canStartOver is true during a call of several statements that began while the transaction was restartable. The
 	// whole call can then run again.
 	canStartOver bool
@@ -69,6 +82,8 @@ type Checker struct {
 	deadline time.Time
 	// lateRechecks counts the rechecks after the deadline; see maxLateRechecks.
 	lateRechecks int
+	// reruns counts the attempts that a guard has discarded.
+	reruns int
 	// accepted holds the dependencies that need no further check, by identity. The value is nil if an earlier attempt
 	// has proved the answer. Otherwise it is the reason why the answer is unproven.
 	accepted map[string]error
@@ -78,8 +93,8 @@ type Checker struct {
 }
 
 // NewChecker returns the Checker for a new local transaction.
-func NewChecker(tx Tx, state txstate.View, conn *session.Session) Checker {
-	return Checker{tx: tx, state: state, conn: conn}
+func NewChecker(tx Tx, state txstate.View, conn *session.Session, j *journal.Journal, changes *undecided.Cache) Checker {
+	return Checker{tx: tx, state: state, conn: conn, changes: changes, own: undecided.Own{Journal: j}}
 }
 
 // StartStatement must be called before the first attempt at a statement. It resets the Checker, unless the statement
@@ -103,10 +118,7 @@ func (a *Checker) StartCall() {
 // EndCall ends the group of statements that StartCall began.
 func (a *Checker) EndCall() { a.canStartOver = false }
 
-func (a *Checker) reset() {
-	*a = NewChecker(a.tx, a.state, a.conn)
-	a.deadline = time.Now().Add(a.waitLimit())
-}
+func (a *Checker) reset() { a.call = call{deadline: time.Now().Add(a.waitLimit())} }
 
 func (a *Checker) repeatable() bool { return a.state.Scope().Repeatable() }
 
@@ -125,8 +137,26 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statemen
 	if s.Locks.Offline() {
 		return statementErr
 	}
+	findings, err := a.findAfter(ctx, s, statementErr)
+	err = a.tolerate(ctx, err)
+	if err != nil {
+		return cmp.Or(statementErr, err)
+	}
+	if err := a.checkAnswer(ctx, s, findings, statementErr); err != nil {
+		return err
+	}
+	if s.Savepoint != nil {
+		if err := s.Savepoint.Release(ctx); err != nil {
+			return err
+		}
+	}
+	return a.recordScan(ctx, s)
+}
+
+// checkAnswer waits for the changes in findings, and for those of the rows that the statement names.
+func (a *Checker) checkAnswer(ctx context.Context, s *strategy.Step, findings []*undecided.Findings, statementErr error) error {
 	deps := dependencies(ctx, s, statementErr)
-	if len(deps) == 0 {
+	if len(deps)+len(findings) == 0 {
 		return statementErr
 	}
 	// Record the statement's error first, because the check must know whether the
@@ -152,6 +182,11 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statemen
 		mode = rerunAfterRestart
 	case !s.Changed && !a.state.Failed() && !a.conn.UsesSnapshot(ctx):
 		mode = rerunInPlace
+	}
+	for _, found := range findings {
+		if err := a.tolerate(ctx, a.settle(ctx, s, found, mode)); err != nil {
+			return err
+		}
 	}
 	for _, d := range deps {
 		if err := a.check(ctx, d, mode); err != nil {
@@ -183,10 +218,11 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segm
 	for _, s := range steps {
 		deps = append(deps, dependencies(ctx, s, segmentErr)...)
 	}
-	if len(deps) == 0 {
-		return segmentErr
-	}
 	a.tx.Fail(segmentErr, true /* changed */)
+	findings, err := a.findAfterSegment(ctx, steps, segmentErr)
+	if err != nil || len(deps)+len(findings) == 0 {
+		return cmp.Or(segmentErr, err)
+	}
 	mode := rerunNever
 	if steps[0].Savepoint != nil || a.state.Restartable() {
 		mode = rerunWithSegment
@@ -194,6 +230,11 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segm
 		mode = rerunAfterRestart
 	}
 
+	for _, found := range findings {
+		if err := a.settle(ctx, steps[0], found, mode); err != nil {
+			return err
+		}
+	}
 	for _, merged := range mergeDependencies(deps) {
 		w, err := a.askCoordinator(ctx, merged, reader{a.tx, merged.step, afterStatement})
 		if err != nil {

@@ -88,6 +88,9 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dep
 
 // missedRowDependencies returns the dependencies of a query that locks its rows on the named rows that it did not find.
 func missedRowDependencies(ctx context.Context, sel *strategy.Selection) (missed []*dependency) {
+	if sel.Keys.Joined != nil && sel.Request.Parsed.Reads.Lock == "" { // The guard covers the rows that a join has missed.
+		return nil
+	}
 	for i, t := range sel.Targets {
 		for _, d := range unchangedRowDependencies(sel.Step, t, len(sel.Rows[i].Rows)) {
 			d.selection, d.targetIndex = sel, i

@@ -58,7 +58,7 @@ func (d *dependency) recheck(ctx context.Context, read reader) (recheckResult, e
 	}
 
 	// In these cases, a read of the matching rows cannot show which answer the statement would give.
-	if d.failure != nil || s.LocksReads {
+	if d.failure != nil || s.ListsRows() {
 		return answerUnknown, nil
 	}
 	if st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores {

@@ -1,92 +1,94 @@
 package answer
 
 import (
-	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
+	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/undecided"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
-	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
-	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/internal/backoff"
-	"github.com/qiao-tx/qiao/internal/sleep"
-	"github.com/qiao-tx/qiao/protocol/ext"
-	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/internal/committed"
 )
 
-// maxDirtyRuns is the number of runs that may see rolled-back values before the query reserves its rows for the next
-// run. Without a reservation, it might never get a clean result from a row that writers pass from one to the next.
-const maxDirtyRuns = 3
-
-// Query runs a plain query so that it returns only committed values, without locking
-// its rows. This is the guarantee of the safeguard CommittedReads; see
-// "Committed reads" in datasource/at/DESIGN.md.
+// Query runs a plain query so that it returns only committed data, without locking rows in the database. It carries out the
+// methods Check, CheckAhead and Rewrite of package read. One Query serves all attempts at a statement.
 //
-// Each attempt runs the query with hidden key columns, and asks the coordinator about the rows that it has read. If
-// another transaction holds a row, the query waits for its decision. The result is accepted if no row has had a dirty
-// value (a value that was rolled back, or replaced by a later branch) since the query began. Otherwise the query runs
-// again. One Query serves all attempts at a statement.
-//
-// The coordinator also records the accepted read, so that it can refuse a later
-// write that is based on outdated values. To reserve rows is to queue for them at
-// the coordinator, which keeps other writers away for a while. A local transaction
-// is restartable if the application has seen no result from it yet. It is bare if it
-// is a single query without BEGIN.
+// An attempt has two proofs. One is about the rows that the query returns or names (query_rows.go), which the coordinator also
+// remembers for the check of later writes. The other is about any further row whose change matters (query_changes.go). A query
+// that names all its rows by key needs only the first.
 type Query struct {
-	// ReadOnly is true if the local transaction is read-only.
-	ReadOnly bool
-	// Untracked is true if the coordinator does not track reads. The query then takes global locks; see proveByLocks.
-	Untracked bool
-	// Long is true if the query's last result had too many rows to check. The caller saves it for the next execution of
+	*Checker
+	// Long is true if the query's last result had too many rows to list. The caller saves it for the next execution of
 	// the same query.
 	Long bool
-	// Gap is the reason why the accepted result was not fully checked, or nil.
-	Gap error
+	// Exposed is the reason why a save of the accepted values is not fully checked, or nil.
+	Exposed error
+	// Found says whether the last run has met writers of its tables, and has taken their changes back.
+	Found read.Changes
 
-	*Checker
+	// The following fields belong to the current attempt.
+
 	step *strategy.Step
-	// selections holds the query's SELECTs, including its subqueries.
+	// selections holds the query's SELECTs whose rows are listed.
 	selections []*strategy.Selection
-	// usesSnapshot is true if the local transaction reads from a snapshot. needsCurrentRows is true if that snapshot is
-	// too old for this query.
-	usesSnapshot, needsCurrentRows bool
+	// search is nil if the query names all its rows.
+	search  *undecided.Search
+	catalog committed.Catalog
+	// mayRewrite is false if the query has no alternative to waiting.
+	mayRewrite bool
+
+	// attempts counts the attempts so far, and waited their waits for other transactions.
+	attempts int
+	waited   time.Duration
 	// queued is true if the query has queued for rows that its transaction is expected to overwrite. reserved holds
 	// these rows if the reservation was granted.
 	queued   bool
 	reserved lockkey.Set
-	// excluded holds the primary keys of rolled-back inserts into the table excludedFrom. The snapshot still shows
-	// these rows, so the query filters them out.
-	excluded     [][]any
-	excludedFrom *schema.Table
-	// restarted is true if the local transaction has been restarted for this query.
+	// restarted is true if the local transaction has been restarted for a wait.
 	restarted bool
-	// failedWait is the error of a count's wait after a restart. The next run's count is accepted without another wait.
-	failedWait error
-	// dirtyRuns counts the runs that may have seen rolled-back values, or half of a transaction.
-	dirtyRuns int
 	// unmatched counts the rows that the last run named by key and did not return, but that a later search found.
 	unmatched int
-	// release ends the reservation made after maxDirtyRuns. It is nil if there is no such reservation.
-	release func()
-	// lastReserved holds the rows of the latest reservation request.
-	// justReserved is true for the first run after its grant.
-	lastReserved lockkey.Set
-	justReserved bool
-	// free holds the rows that an Untracked query has locked or waited for, and freeSince is the time at which it did.
+	// lastKeys holds the rows of the last run. release ends their reservation by Reserve, and is nil if there is none.
+	lastKeys lockkey.Set
+	release  func()
+	// justReserved holds the reserved rows for the first run after their grant.
+	justReserved lockkey.Set
+	// free holds the rows that proveByLocks has locked or waited for, and freeSince is the time at which it did.
 	free      lockkey.Set
 	freeSince time.Time
 }
 
-// Close releases the reservation made after maxDirtyRuns, if any. Call it after the last attempt.
+// Postponed asks the executor to call Wait, and then to make another attempt. The executor first rolls the transaction back if
+// it can restart it, and idle is then true. The error of Wait may be a read.Outcome.
+type Postponed struct {
+	read.Outcome
+	Wait func(idle bool) error
+}
+
+func (p *Postponed) Unwrap() error { return p.Outcome }
+
+// Reserve queues for the rows of the last run.
+func (q *Query) Reserve(ctx context.Context, idle bool) (err error) {
+	q.Close()
+	keys := lockkey.Exclusive(q.lastKeys.String())
+	if keys.Empty() {
+		return nil
+	}
+	q.release, err = q.step.Locks.ReserveForRead(ctx, keys, idle)
+	if q.release != nil {
+		q.justReserved = keys
+	}
+	return err
+}
+
+// Close releases the rows of Reserve. Call it after the last attempt.
 func (q *Query) Close() {
 	if q.release != nil {
 		q.release()
@@ -94,319 +96,232 @@ func (q *Query) Close() {
 	}
 }
 
-// Run makes one attempt at the query. If the error wraps a retry.Reason, the caller should make another attempt.
-func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result, err error) {
-	if len(q.excluded) > 0 {
-		step, err = step.WithoutRows(q.excludedFrom, q.excluded)
-		if err != nil {
-			return session.Result{}, err
-		}
-	}
-	q.step = step
-	q.selections, err = step.PlanSelections(ctx)
-	if err != nil {
+// Run makes one attempt at the query. If the error wraps a read.Outcome, the caller should make another.
+func (q *Query) Run(ctx context.Context, step *strategy.Step) (session.Result, error) {
+	q.step, q.mayRewrite = step, step.Reading.MayRewrite
+	q.attempts++
+	if err := q.plan(ctx); err != nil {
 		return session.Result{}, err
 	}
-	for _, sel := range q.selections {
-		sel.Counts = sel.Counts && !q.repeatable() && !q.testsStateOfRow(sel) // Otherwise, a count is checked like any aggregate.
-		for _, t := range sel.Targets {
-			if err := step.VerifyForRead(ctx, t.Table, step.Statement.Reads.Summary); err != nil {
-				return session.Result{}, err
-			}
-		}
+	r, err := q.runAtPlace(ctx)
+	if err == nil {
+		err = q.prove(ctx, r)
 	}
-
-	prove := q.prove
-	if q.Untracked {
-		prove = q.proveByLocks
-		if err := step.ChooseSharing(ctx, q.selections); err != nil {
-			return session.Result{}, err
-		}
+	switch {
+	case r.rewritten:
+		q.Found = read.TakenBack
+	case r.found != nil && r.found.Listed:
+		q.Found = read.NoneTakenBack
+	default:
+		q.Found = read.NoWriters
 	}
-
-	q.usesSnapshot = q.readsSnapshot(ctx)
-	r, err := q.runOnce(ctx)
-	if err != nil {
-		return session.Result{}, err
+	if err == nil && step.Reading.Place == read.Spare && step.Facts.View != read.Current {
+		q.conn.NoteUsedSpare()
 	}
-	q.Long = r.IsLong()
-	q.Gap = q.uncheckedReason(r)
-	if r.keys.Empty() && (q.Untracked || r.Partial) {
-		return r.Result, nil
-	}
-	if r.keys.Empty() {
-		r.request.Proven = true
-		return r.Result, q.record(ctx, step, true /* tracked */, r)
-	}
-	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run
-	// distinguishes the two cases.
-	if r.unmatched > q.unmatched && !q.usesSnapshot {
-		q.unmatched = r.unmatched
-		return session.Result{}, q.runAgain(nil)
-	}
-	err = prove(ctx, r)
-	if q.countsRange() && errors.Is(err, errUndecided) {
-		// Accept the unchecked count. Otherwise two transactions that each insert a row and then count would make each
-		// other fail.
-		q.Gap = err
-		return r.Result, nil
+	if outcome, ok := err.(read.Outcome); ok && step.Reading.MayRewrite && !q.mayRewrite {
+		err = outcome | read.CannotRewrite
 	}
 	return r.Result, err
 }
 
-// countsRange reports whether the query only counts rows that it does not name by key, as in SELECT COUNT(*) FROM t
-// WHERE n > 5. The check of this kind of query is best effort.
-func (q *Query) countsRange() bool {
-	if len(q.selections) != 1 {
-		return false
-	}
-	sel := q.selections[0]
-	return sel.Counts && len(sel.Names(sel.Targets[0])) == 0
-}
-
-var (
-	conjunction = regexp.MustCompile(`(?i)\bAND\b`)
-	threshold   = regexp.MustCompile(`(?i)[<>]|\bBETWEEN\b`)
-)
-
-// testsStateOfRow reports whether a count asks if one row is in a certain state, as in WHERE id = 1 AND state = 'open'.
-// A threshold such as n > 0 is no state, because most changes of n leave the answer as it is.
-func (q *Query) testsStateOfRow(sel *strategy.Selection) bool {
-	text := strings.ReplaceAll(q.step.Statement.Reads.Summary, "<>", "!=")
-	return conjunction.MatchString(text) && !threshold.MatchString(text) && len(sel.Targets) == 1 && len(sel.Names(sel.Targets[0])) == 1
-}
-
-// prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values
-// are known to be committed, and the coordinator has recorded the read. Otherwise it returns an error that asks for
-// another attempt or fails the query.
-func (q *Query) prove(ctx context.Context, r *queryRun) error {
-	r.request.From = q.fromTables()
-	// Tell the coordinator whether the rows are already reserved, whether the query
-	// goes on after a failed wait, and whether it could reserve its rows and run
-	// again.
-	r.request.Queued = q.reserved == r.keys
-	r.request.Optional = q.countsRange()
-	r.request.MayQueue = !q.queued && q.mayQueue() && !r.keys.HasShared()
-	if err := q.ask(ctx, r); err != nil {
-		return err
-	}
-
-	// The coordinator may ask the query to queue for rows that its transaction is expected to overwrite.
-	if keys := r.keysOf(r.checked.QueueFor); !keys.Empty() {
-		q.queued = true
-		return q.runAgain(func(idle bool) error {
-			release, err := q.step.Locks.ReserveForRead(ctx, keys, idle)
-			if release != nil {
-				q.reserved = keys
-			}
+// plan sets selections and search.
+func (q *Query) plan(ctx context.Context) (err error) {
+	step := q.step
+	q.selections, q.search = nil, nil
+	if step.ListsRows() {
+		q.selections, err = step.PlanSelections(ctx)
+		if err != nil {
 			return err
-		})
+		}
 	}
-	r.request.MayQueue = false
-
-	// Wait until no other transaction holds the rows.
-	if r.holder != nil && q.failedWait != nil {
-		return q.failedWait
-	}
-	if r.holder != nil && q.restartsToWait() {
-		r.request.Tables = nil // the result will be discarded, so the coordinator need not record it
-		return q.runAgain(func(idle bool) error {
-			err := q.awaitHolders(ctx, r, idle)
-			if q.countsRange() && errors.Is(err, errUndecided) {
-				q.failedWait = err
-				return nil
+	for _, sel := range q.selections {
+		for _, t := range sel.Targets {
+			if err := step.VerifyForRead(ctx, t.Table, step.Statement.Reads.Summary); err != nil {
+				return err
 			}
+		}
+	}
+	if step.Reading.Rows == read.LockAndCompare {
+		if err := step.ChooseSharing(ctx, q.selections); err != nil {
 			return err
-		})
+		}
 	}
-	if err := q.awaitHolders(ctx, r, q.state.Bare() /* idle */); err != nil {
-		return err
-	}
-	if !r.clean && q.repeatable() { // Committed values are not enough. They must be the latest.
-		return q.afterOverlappingCommit(ctx, r)
-	}
-	if !r.clean && !q.snapshotIsClean(ctx, r) {
-		return q.afterDirtyRun(ctx, r)
-	}
-	if r.fractured && !q.acceptsFractured(ctx, r) {
-		return q.afterOverlappingCommit(ctx, r)
-	}
-
-	// The values are committed. Record the read in the transaction, and at the coordinator unless it has already done
-	// so.
-	q.step.Journal.NoteRereads(r.rereads)
-	for _, table := range r.request.Tables {
-		q.step.Locks.NoteRead(table.Table)
-	}
-	if r.checked.Remembered || len(r.request.Tables) == 0 {
+	if q.namesAllRows() && step.Reading.Method != read.Rewrite && (step.Reading.Place == read.InPlace || len(step.Journal.Changes()) == 0) {
 		return nil
 	}
-	r.request.Proven = true
-	return q.ask(ctx, r)
-}
 
-// ask sends the run's ext.CheckRead request, and stores the response in r.
-func (q *Query) ask(ctx context.Context, r *queryRun) error {
-	source := q.conn.Source
-	r.request.AgeMicros = time.Since(r.began).Microseconds()
-	rows := ext.CheckDecided{Cursor: r.cursor, Shared: r.keys.SharedBytes(), Groups: r.keys.Groups()}
-	decided, checked, err := source.Optional.ReadTracker.CheckRead(ctx, q.state.Scope().XID, source.ResourceID, r.keys.String(), rows, r.request)
-	if errors.Is(err, errors.ErrUnsupported) { // a coordinator that does not track reads has taken over
-		return retry.NeedsLocks
-	}
-	holder, held := errors.AsType[*rm.LockConflict](err)
-	if err != nil && !held {
+	q.catalog = q.tx.Catalog(ctx)
+	p, err := q.analyze(step, q.catalog)
+	if err != nil {
 		return err
 	}
-	r.holder = holder
-	r.checked = checked
-	r.cursor = cmp.Or(r.cursor, decided.Cursor)
-	r.clean = !held && decided.CleanFor > time.Since(r.began)
-	r.fractured = checked.WholeForMicros != 0 && checked.WholeForMicros <= time.Since(r.began).Microseconds()
-	return rowlock.InvalidError(checked.Invalid)
-}
-
-var errUndecided = errors.New("has read a row whose change is not decided")
-
-// awaitHolders polls until the transactions that have changed the rows are decided. It takes no place in the lock
-// queue, so it delays no other transaction. idle is true if the connection has no open transaction.
-func (q *Query) awaitHolders(ctx context.Context, r *queryRun, idle bool) error {
-	if r.holder == nil {
-		return nil
-	}
-	limit := q.state.Scope().Timeout.LimitWait(q.waitLimit())
-	blocksHolder := !idle && q.keepsLocks()
-	if blocksHolder {
-		limit = min(limit, rollbackWait)
-	}
-
-	began := time.Now()
-	waitCtx, pause := rowlock.StartPause(ctx, q.conn, poolwatch.Waiter{XID: q.state.Scope().XID}, r.keys.String(), idle)
-	err := q.pollHolders(waitCtx, r, began, limit, blocksHolder)
-	err = pause.End(err)
-	if err != nil && ctx.Err() != nil { // report the holder, so that the timeout is not blamed on the coordinator
-		return errors.Join(r.holder, ctx.Err())
-	}
-	if errors.Is(err, rm.ErrLockConflict) {
-		err = fmt.Errorf("the query [%s] %w, and has waited %v: %w",
-			r.request.Query, errUndecided, time.Since(began).Round(time.Millisecond), err)
-	}
-	if unparkErr := pause.Unpark(ctx); unparkErr != nil {
-		return unparkErr
-	}
-	return err
-}
-
-// pollHolders asks the coordinator repeatedly, until no transaction holds the rows of r. It returns the lock
-// conflict if waiting cannot help, or if limit has passed since began. blocksHolder is true if the local
-// transaction's database locks would block the holder's rollback.
-func (q *Query) pollHolders(ctx context.Context, r *queryRun, began time.Time, limit time.Duration, blocksHolder bool) error {
-	interval := q.conn.Source.LockPoll
-	for polls := 0; r.holder != nil; polls++ {
-		blocksRollback := blocksHolder && r.holder.FailFast // FailFast means that the holder is rolling back.
-		if r.holder.Deadlock || blocksRollback || time.Since(began) >= limit {
-			return r.holder
-		}
-		if polls > 0 { // the first request goes out at once, to make the wait known to the coordinator
-			// The longest delay grows with the time already waited.
-			maxDelay := max(interval/2, min(time.Since(began)/8, 5*interval))
-			_ = sleep.For(ctx, backoff.Delay(polls-1, interval/4, maxDelay))
-		}
-		if err := q.ask(ctx, r); err != nil {
-			return err
+	q.search = q.newSearch(ctx, step, p)
+	for _, table := range q.search.Tables() {
+		if !q.lists(table) {
+			if err := step.VerifyForRead(ctx, table, step.Statement.Reads.Summary); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// keepsLocks reports whether the local transaction holds database locks on the query's rows, which would block their
-// holder's rollback.
-func (q *Query) keepsLocks() bool {
-	if q.conn.Caps.RowLocks {
-		return q.conn.Caps.ScanLocks && q.conn.Isolation() == sql.LevelSerializable
-	}
-	return !q.state.Bare() && !q.ReadOnly // SQLite's write lock
-}
-
-// restartsToWait reports whether the query should roll its local transaction back before it waits, and discard its
-// result. The holder may need that transaction's locks or, in a limited pool, its connection.
-func (q *Query) restartsToWait() bool {
-	if !q.state.Restartable() || q.state.Bare() {
+// namesAllRows reports whether the proof about the query's own rows covers every change that matters to it.
+func (q *Query) namesAllRows() bool {
+	if !q.step.ListsRows() || !namesRowsOfOneTable(q.step, q.selections) {
 		return false
 	}
-	if q.countsRange() { // Its check is best effort, so it must not use up the statement's attempts.
-		return q.keepsLocks() && !q.restarted
-	}
-	if q.keepsLocks() {
-		return true
-	}
-	return q.conn.Source.Watch.Limited() && !q.restarted
-}
-
-// mayQueue reports whether the query can safely wait for a reservation, and will see current rows afterwards.
-func (q *Query) mayQueue() bool {
-	if q.state.Restartable() {
-		return true
-	}
-	if q.keepsLocks() {
+	sel := q.selections[0]
+	t := sel.Targets[0]
+	if len(sel.Names(t)) > sel.MaxRows() || t.View != nil && q.hasComputedColumn() {
 		return false
 	}
-	// In a snapshot, only InnoDB (ScanLocks) offers a way to see current rows afterwards.
-	return !q.usesSnapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
+	return !strategy.HasSharedCounters(t.Table) || q.repeatable() || !strategy.UsesCounter(q.selections, t.Table)
 }
 
-// afterDirtyRun decides how to continue after a run that may have seen an uncommitted value, or half of a
-// transaction. It always returns an error, which usually asks for another attempt.
-func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
-	q.dirtyRuns++
-	// A transaction that cannot restart would read the same snapshot again. On
-	// InnoDB, the query can move to a spare connection outside of the transaction,
-	// or else filter out rolled-back inserts. Other databases fail the query, unless
-	// it only counts a range of rows.
-	stuckInSnapshot := q.usesSnapshot && !q.state.Restartable()
-	switch {
-	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || (stuckInSnapshot && !q.canUseSpare())):
-		// Run accepts the unchecked count after this error.
-		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
-	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
-		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
-			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back or are outdated", r.keys)})
-	case stuckInSnapshot && !q.canUseSpare() && q.excludeUndoneInserts(ctx):
-		return q.retryError(retry.ReadAgain)
-	case q.dirtyRuns < maxDirtyRuns || !(q.mayQueue() || (stuckInSnapshot && q.canUseSpare())):
-		return q.runAgain(nil)
-	}
-
-	// Too many runs were dirty, so reserve the rows before the next run.
-	return q.runAgain(func(idle bool) (err error) {
-		q.Close()
-		q.lastReserved = lockkey.Exclusive(r.keys.String())
-		q.release, err = q.step.Locks.ReserveForRead(ctx, q.lastReserved, idle)
-		q.justReserved = q.release != nil
-		return err
+func (q *Query) hasComputedColumn() bool {
+	return slices.ContainsFunc(q.selections, func(sel *strategy.Selection) bool {
+		return slices.ContainsFunc(sel.Targets, func(t plan.Target) bool {
+			return strategy.TableRows{Selection: sel, Target: t}.HasComputedColumn()
+		})
 	})
 }
 
-// runAgain returns the error that makes the query run again on current rows. If wait is not nil, it is called before
-// that run.
-func (q *Query) runAgain(wait func(idle bool) error) error {
-	restart := q.state.Restartable() && (q.usesSnapshot || wait != nil)
-	if wait == nil {
-		wait = func(bool) error { return nil }
+// runAtPlace runs the query where the decision says. The run is never nil.
+func (q *Query) runAtPlace(ctx context.Context) (*queryRun, error) {
+	r := &queryRun{request: newCheckRead(q.step)}
+	if err := q.beginScan(ctx, r); err != nil {
+		return r, err
 	}
-	if restart {
-		q.restarted = true
-		return &Undecided{Wait: func() error { return wait(true /* idle */) }, Cause: q.retryError(retry.ReadAfterRestart)}
+	r.view = undecided.View{From: time.Now(), InTransaction: !q.state.Bare()}
+	inNewSnapshot := func(ctx context.Context) error {
+		r.view.To, r.view.Access, r.view.InTransaction = time.Now(), undecided.SameRows, true
+		return q.run(ctx, r)
 	}
-	q.needsCurrentRows = q.usesSnapshot
-	if err := wait(false /* idle */); err != nil {
-		return err
+
+	switch q.step.Reading.Place {
+	case read.OwnSnapshot:
+		_, err := q.conn.InSnapshot(ctx, func() (session.Result, error) {
+			err := inNewSnapshot(ctx)
+			return r.Result, err
+		})
+		return r, err
+	case read.Spare:
+		err := q.conn.OnSpare(ctx, inNewSnapshot)
+		if errors.Is(err, sidepool.ErrUnavailable) {
+			err = read.NoSpare
+		}
+		return r, err
+	case read.InPlace:
 	}
-	return q.retryError(retry.ReadAgain)
+
+	switch {
+	case q.step.Facts.View != read.Current:
+		r.view.From, r.view.Access = q.tx.Began(), undecided.SameRows
+		if q.search != nil && q.step.Reading.Method != read.Check {
+			if err := q.conn.StartSnapshot(ctx); err != nil {
+				return r, err
+			}
+		}
+		r.view.To = q.conn.SnapshotBy()
+	case !q.conn.Caps.RowLocks && !q.state.Bare(): // The transaction has SQLite's write lock.
+		r.view.To, r.view.Access = r.view.From, undecided.SameRows
+	case q.step.Facts.KeepsLocks:
+		r.view.Access = undecided.NoRows
+	}
+	err := q.run(ctx, r)
+	if err == nil && q.step.Facts.View != read.Current && r.readsStoredRows() {
+		q.conn.NoteSnapshot()
+	}
+	return r, err
 }
 
-// retryError returns an error that asks for another attempt for the given reason. The application sees its message if no
-// attempt is left.
-func (q *Query) retryError(reason retry.Reason) error {
-	return fmt.Errorf("%w: the query [%s]: %w", rm.ErrLockConflict, q.step.Statement.Reads.Summary, reason)
+// run runs the query in the view of r, after the test and with the rewrite that the method asks for.
+func (q *Query) run(ctx context.Context, r *queryRun) error {
+	rewrite, err := q.lookAhead(ctx, r)
+	if err != nil {
+		return err
+	}
+	err = q.conn.Rewriting(rewrite, func() error { return q.observe(ctx, r) })
+	if r.view.To.IsZero() {
+		r.view.To = time.Now()
+	}
+	if errors.Is(err, committed.ErrCannotRewrite) {
+		return q.cannotRewrite()
+	}
+	return err
+}
+
+// cannotRewrite returns the outcome of an attempt that needs a rewrite, and cannot have it.
+func (q *Query) cannotRewrite() error {
+	if q.step.Reading.Place == read.Spare && len(q.step.Journal.Changes()) > 0 {
+		return read.NoSpare
+	}
+	return read.CannotRewrite
+}
+
+// prove returns nil once the result of the run is known to be committed, and its read has been recorded.
+func (q *Query) prove(ctx context.Context, r *queryRun) error {
+	q.Long, q.lastKeys, q.Exposed = r.Long, r.keys, nil
+	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run
+	// distinguishes the two cases.
+	if r.unmatched > q.unmatched && r.view.Access != undecided.SameRows {
+		q.unmatched = r.unmatched
+		return read.Again
+	}
+	if q.step.Facts.Coordinator == read.LocksOnly {
+		if err := q.findChanges(ctx, r, nil); err != nil {
+			return err
+		}
+		if err := q.settleChanges(ctx, r); err != nil || r.keys.Empty() {
+			return err
+		}
+		return q.proveByLocks(ctx, r)
+	}
+	if err := q.addUnlisted(r); err != nil {
+		return err
+	}
+	return q.proveByCoordinator(ctx, r)
+}
+
+// errUndecided is a part of the error of a failed wait.
+var errUndecided = errors.New("depends on a change that is not decided")
+
+// wait waits for other transactions. If that fails, and a rewrite may help, it returns read.WaitFailed.
+func (q *Query) wait(ctx context.Context, w holderWait) error {
+	w.limit = q.waitLimit() - q.waited
+	if q.mayRewrite {
+		w.limit = withinDeadline(ctx, w.limit)
+	}
+	w.blocksRollback = !w.idle && q.step.Facts.KeepsLocks
+	if w.blocksRollback {
+		w.limit = min(w.limit, rollbackWait)
+	}
+	w.optional = q.mayRewrite
+	began := time.Now()
+	conflict, err := q.poll(ctx, w)
+	q.waited += time.Since(began)
+	switch {
+	case conflict == nil || err != nil:
+		return err
+	case q.mayRewrite:
+		return read.WaitFailed
+	}
+	return fmt.Errorf("the query [%s] %w, and has waited %v: %w", newCheckRead(q.step).Query, errUndecided, q.waited.Round(time.Millisecond), conflict)
+}
+
+// waitFor waits in place, unless the holder may need the transaction's locks or, in a limited pool, its connection. It then
+// discards the run, and has the executor roll the transaction back for the wait.
+func (q *Query) waitFor(ctx context.Context, r *queryRun, w holderWait) error {
+	needsRestart := q.step.Facts.KeepsLocks || q.conn.Source.Watch.Limited() && !q.restarted
+	if q.step.Facts.Transaction != read.Restartable || !needsRestart {
+		w.idle = q.state.Bare() && r.Result.Tail == nil
+		return q.wait(ctx, w)
+	}
+	q.restarted = true
+	r.request.Tables = nil // The coordinator need not record this run.
+	return &Postponed{read.Again, func(idle bool) error {
+		w.idle = idle
+		return q.wait(ctx, w)
+	}}
 }

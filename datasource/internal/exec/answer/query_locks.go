@@ -1,7 +1,6 @@
 package answer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
@@ -29,16 +28,14 @@ import (
 // The query takes the global locks of its rows after it has run. From then on, the current rows are committed. So the
 // result is committed too if it has the same values.
 
-var errOldSnapshot = errors.New("its snapshot has committed values that may have changed since, " +
-	"so only saves through the same data source are checked")
+var errOldSnapshot = errors.New("its snapshot has committed values that may have changed since")
 
-var errLocksDoNotFit = errors.New("the coordinator's store cannot keep the locks of its rows, " +
-	"so only saves through the same data source are checked")
+var errLocksDoNotFit = errors.New("the coordinator's store cannot keep the locks of its rows")
 
-// proveByLocks is the counterpart of prove for an Untracked query.
+// proveByLocks is the counterpart of proveByCoordinator.
 func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 	// If an earlier attempt has made the rows free, this run has seen only committed values.
-	freeBeforeRun := q.freeSince.Before(r.began) && q.free.Covers(r.keys)
+	freeBeforeRun := q.freeSince.Before(r.view.From) && q.free.Covers(r.keys)
 	firstRun := q.freeSince.IsZero()
 	if !freeBeforeRun {
 		if err := q.lockOrAwait(ctx, r); err != nil {
@@ -48,41 +45,43 @@ func (q *Query) proveByLocks(ctx context.Context, r *queryRun) error {
 		q.freeSince = time.Now()
 	}
 
-	exposed := q.step.ReadGap
-	canSeeNewerRows := !q.ranInSnapshot(r) || q.state.Restartable()
+	f := q.step.Facts
+	canSeeNewerRows := !q.ranInSnapshot() || f.Transaction != read.Used
 	switch {
 	case firstRun && canSeeNewerRows && strategy.MayGainRows(q.selections):
 		// The previous holder of the rows may have inserted others since the run, which isCurrent would not notice.
-		return q.runAgain(nil)
+		return read.Outdated
 	case freeBeforeRun || q.isCurrent(ctx, r):
-	case canSeeNewerRows:
-		return q.runAgain(nil)
-	case q.conn.Caps.ScanLocks && !q.ReadOnly && !q.countsRange() && q.step.Locks.MayAcquire():
-		// Read current rows, as a locking read would, so that they can be saved.
-		return q.runAgain(nil)
-	case q.hasNoUndoRecords(ctx, r):
-		exposed = errOldSnapshot
+	case canSeeNewerRows, f.View == read.InnoDBSnapshot && !f.ReadOnly && f.MayLock:
+		return read.Outdated // Read current rows, as a locking read would, so that they can be saved.
+	case r.found != nil:
+		q.Exposed = errOldSnapshot
 	default:
-		return q.afterDirtyRun(ctx, r)
+		return read.Dirty
 	}
 	if unlocked := q.step.Locks.NotHeld(r.keys); !unlocked.Empty() { // A writer may have arrived since the wait.
-		exposed = rowlock.ErrTooManyQueries
-		if q.step.Locks.MayAcquire() {
-			exposed = errLocksDoNotFit
+		q.Exposed = rowlock.ErrTooManyQueries
+		if f.MayLock {
+			q.Exposed = errLocksDoNotFit
 		}
 		err := q.step.Locks.CheckDecided(ctx, unlocked)
 		if rowlock.CanWait(err) {
 			q.free = lockkey.Set{}
-			return q.retryError(retry.ReadAgain)
+			return read.Again
 		}
 		if err != nil {
 			return err
 		}
 	}
 
-	q.Gap = cmp.Or(q.Gap, exposed)
 	q.step.Journal.NoteRereads(r.rereads)
-	q.step.Locks.RememberRead(r.request, exposed != nil)
+	exposure := q.step.Exposure(q.selections)
+	if r.rewritten {
+		exposure = read.Rewritten
+	} else if q.Exposed != nil {
+		exposure = read.Exposed
+	}
+	q.step.Locks.RememberRead(r.request, exposure)
 	return nil
 }
 
@@ -93,10 +92,10 @@ func (q *Query) lockOrAwait(ctx context.Context, r *queryRun) (err error) {
 	keys := locks.NotHeld(r.keys)
 	mayAcquire := locks.MayAcquire()
 	if mayAcquire {
-		err = locks.AcquireUnlocked(ctx, keys, q.keepsLocks())
+		err = locks.AcquireUnlocked(ctx, keys, q.step.Facts.KeepsLocks)
 	}
 	if !mayAcquire || locksDoNotFit(err) {
-		err = locks.AwaitDecided(ctx, keys, q.keepsLocks())
+		err = locks.AwaitDecided(ctx, keys, q.step.Facts.KeepsLocks)
 	}
 	if _, waitsAfterRestart := errors.AsType[*rowlock.Taken](err); errors.Is(err, rm.ErrLockConflict) && !waitsAfterRestart {
 		err = fmt.Errorf("the query [%s] %w: %w", r.request.Query, errUndecided, err)
@@ -113,8 +112,8 @@ func locksDoNotFit(err error) bool {
 	return strings.Contains(err.Error(), "longer than the column of the store") || strings.Contains(err.Error(), "row locks in one transaction")
 }
 
-func (q *Query) ranInSnapshot(r *queryRun) bool {
-	return q.usesSnapshot && r.began.Equal(q.tx.Began())
+func (q *Query) ranInSnapshot() bool {
+	return q.step.Facts.View != read.Current && q.step.Reading.Place == read.InPlace
 }
 
 // isCurrent reports whether the rows still have the values that the run has seen, and its missing rows are still missing.
@@ -122,7 +121,7 @@ func (q *Query) ranInSnapshot(r *queryRun) bool {
 func (q *Query) isCurrent(ctx context.Context, r *queryRun) bool {
 	own := q.readerAfterQuery(q.step)
 	current := own
-	if q.usesSnapshot {
+	if q.step.Facts.View != read.Current {
 		current.stage = outsideSnapshot
 	}
 	// sameWholeRows compares all columns, for rows whose relevant values the run has not selected. Only a snapshot still
@@ -131,7 +130,7 @@ func (q *Query) isCurrent(ctx context.Context, r *queryRun) bool {
 		if len(keys) == 0 {
 			return true
 		}
-		if !q.ranInSnapshot(r) {
+		if !q.ranInSnapshot() {
 			return false
 		}
 		columns := image.SharedColumns(table)
@@ -141,7 +140,7 @@ func (q *Query) isCurrent(ctx context.Context, r *queryRun) bool {
 
 	for _, t := range r.Tables {
 		// Outside of a snapshot, the separate query for an aggregate's rows may have seen other values than the aggregate.
-		exact := t.Selection.Inline || q.ranInSnapshot(r)
+		exact := t.Selection.Inline || q.ranInSnapshot()
 		if !exact || !q.hasValues(ctx, current, t.Table, t.Columns, t.Rows) {
 			return false
 		}
@@ -158,9 +157,9 @@ func (q *Query) isCurrent(ctx context.Context, r *queryRun) bool {
 	return true
 }
 
-// hasValues reports whether read finds the rows with the same values. It ignores counters that the query shares.
-func (q *Query) hasValues(ctx context.Context, read reader, table *schema.Table, columns []schema.Column, rows []image.Row) bool {
-	found, err := read.byKeys(ctx, table, columns, rows)
+// hasValues reports whether from finds the rows with the same values. It ignores counters that the query shares.
+func (q *Query) hasValues(ctx context.Context, from reader, table *schema.Table, columns []schema.Column, rows []image.Row) bool {
+	found, err := from.byKeys(ctx, table, columns, rows)
 	if err != nil {
 		return false
 	}

@@ -3,15 +3,14 @@ package answer
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"regexp"
 	"slices"
-	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/undecided"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -34,11 +33,13 @@ import (
 // queryRun holds one run of a Query: its result, the request that checks it, and the coordinator's response.
 type queryRun struct {
 	strategy.Observation
-	// began is the earliest time from which the run may have seen values.
-	began time.Time
-	// locks has one element for each of Tables: the global locks of the rows that the run found, or named by key and
-	// did not find. keys is their union.
-	locks   []image.Locks
+	view undecided.View
+	// scannedAt is the ext.TableRead.ScannedAt of its unlisted rows.
+	scannedAt int64
+	// found holds the changes that matter to the run, unless it names all its rows. rewritten is set if it has taken them back.
+	found     *undecided.Findings
+	rewritten bool
+	// keys holds the global locks of the rows that the run found, or named by key and did not find.
 	keys    lockkey.Set
 	request ext.CheckRead
 	// rereads lists the reads of rows that the local transaction has changed itself.
@@ -48,17 +49,20 @@ type queryRun struct {
 	unmatched int
 	searches  []keySearch
 
+	// listsWriters is set while requests ask for the writers. waited is set once the run has waited for its rows.
+	listsWriters, waited bool
+
 	// The following fields come from the coordinator's responses.
 
 	// cursor comes from the first response, and makes later requests ignore newer transactions.
 	cursor int64
 	// holder is the conflict with a transaction that holds one of the rows, or nil if the rows are free.
 	holder *rm.LockConflict
-	// clean is true if the rows have had only committed values since began.
+	// clean is true if the rows have had only committed values since the view began.
 	clean bool
-	// fractured is true if the run may show half of a transaction that has committed since began.
+	// fractured is true if the run may show half of a transaction that has committed since then.
 	fractured bool
-	checked   ext.ReadChecked
+	reply     undecided.Reply
 }
 
 // keySearch holds a search for the rows that a query has named by key, and its result.
@@ -69,36 +73,37 @@ type keySearch struct {
 	exists   map[int]bool
 }
 
-// observe runs the query on the session's current connection, and builds the request that checks its result.
-func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error) {
-	observation, err := q.step.Observe(ctx, q.selections, q.Long)
+// observe runs the query on the session's current connection, and builds the request that checks its rows.
+func (q *Query) observe(ctx context.Context, r *queryRun) (err error) {
+	r.Observation, err = q.step.Observe(ctx, q.selections, q.Long)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	r := &queryRun{Observation: observation, began: began, request: newCheckRead(q.step)}
 	for _, t := range r.Tables {
 		locks := q.conn.Source.EmptyLocks
 		if err := locks.Add(t.Table, image.Image{Rows: t.Rows}); err != nil {
-			return nil, err
+			return err
 		}
-		missing, err := r.findMissing(ctx, q.readerAfterQuery(t.Selection.Step), t, &locks)
-		if err != nil {
-			return nil, err
+		var lookups [][2]uint64
+		if t.Selection.Keys.Joined == nil || q.repeatable() { // A join may leave out a row for many reasons.
+			lookups, err = r.findMissing(ctx, q.readerAfterQuery(t.Selection.Step), t, &locks)
+			if err != nil {
+				return err
+			}
+			lookups = slices.Concat(lookups, uniqueValueLookups(t), q.listLookup(t))
 		}
-		if !t.KeysOnly { // KeysOnly means that the rows' values are not meaningful, only their keys.
-			r.addTable(t, slices.Concat(missing, uniqueValueLookups(t), q.listLookup(t)))
+		if !t.KeysOnly {
+			r.addTable(t, lookups)
 		}
-		r.locks = append(r.locks, locks)
 		r.keys = lockkey.Union(r.keys, keysOfTable(t.Table, &locks, q.sharesRows(t)))
 	}
-	return r, nil
+	return nil
 }
 
-// sharesRows reports whether the query accepts the pending debits of the table's counters. A busy counter always has
-// some, so the query then waits only for other kinds of writers.
-// With repeatable reads, it does so only if debits cannot change its result.
+// sharesRows reports whether the proof of the query's rows ignores the pending debits of the table's counters. A busy counter
+// always has some, so a rewrite takes them back. With repeatable reads, it ignores them only if they cannot change the result.
 func (q *Query) sharesRows(t strategy.TableRows) bool {
-	if q.Untracked {
+	if q.step.Reading.Rows == read.LockAndCompare {
 		return q.step.ReadsShared(t.Table)
 	}
 	changedByDebits := func(c schema.Column) bool {
@@ -172,13 +177,11 @@ func originalValues(t strategy.TableRows, row uint64) []uint64 {
 	return values
 }
 
-// mayOmitRows matches a query that may return fewer rows than its equalities select.
-var mayOmitRows = regexp.MustCompile(`(?i)[<>!~]|\b(LIMIT|FETCH|OFFSET|I?LIKE|BETWEEN|NOT|OR)\b`)
-
 // listLookup returns the lookup of a query that loads a whole list, such as the lines of an order.
 func (q *Query) listLookup(t strategy.TableRows) [][2]uint64 {
 	reads := q.step.Statement.Reads
-	if q.Untracked || !t.Selection.Inline || !reads.IsOfOneTable() || len(t.Selection.Names(t.Target)) > 0 || mayOmitRows.MatchString(reads.Summary) {
+	if q.search == nil || q.step.Reading.Rows != read.Remember || !t.Selection.Inline || !reads.IsOfOneTable() ||
+		len(t.Selection.Names(t.Target)) > 0 || !q.search.Plan.SelectsWholeList() {
 		return nil
 	}
 	if search := journal.SearchFingerprint(t.Target, t.Selection.Args); search != 0 {
@@ -211,27 +214,27 @@ func uniqueValueLookups(t strategy.TableRows) (lookups [][2]uint64) {
 // findMissing searches for the rows that the query names by primary key or unique value, but did not return. An
 // undecided transaction may have deleted or changed them, so it adds their locks to locks. It returns a lookup for each
 // key that no row has.
-func (r *queryRun) findMissing(ctx context.Context, read reader, t strategy.TableRows, locks *image.Locks) (missing [][2]uint64, _ error) {
+func (r *queryRun) findMissing(ctx context.Context, from reader, t strategy.TableRows, locks *image.Locks) (missing [][2]uint64, _ error) {
 	missed := unchangedRowDependencies(t.Selection.Step, t.Target, len(t.Rows))
 	if len(missed) == 0 {
 		return nil, nil
 	}
 	d := missed[0]
-	if len(d.names) > strategy.MaxListedRows {
+	if len(d.names) > t.Selection.MaxRows() {
 		r.Partial = true // There are too many names to check.
 		return nil, nil
 	}
-	names, err := d.storedNames(ctx, read)
+	names, err := d.storedNames(ctx, from)
 	if err != nil {
 		return nil, err
 	}
 	searched := d.searchableNames(names)
-	existing, exists, err := d.search(ctx, read, searched)
+	existing, exists, err := d.search(ctx, from, searched)
 	if err != nil {
 		return nil, err
 	}
 	r.searches = append(r.searches, keySearch{d, searched, existing, exists})
-	if !t.KeysOnly {
+	if !t.KeysOnly && !t.Selection.Counts && t.Selection.Keys.Joined == nil {
 		r.unmatched += max(len(exists)-len(t.Rows), 0)
 	}
 	for i, name := range names {
@@ -267,20 +270,4 @@ func (r *queryRun) keysOf(fingerprints []uint64) lockkey.Set {
 		}
 	}
 	return lockkey.Exclusive(locks.String())
-}
-
-// uncheckedReason returns the reason why the check does not cover all values of the run, or nil if it does.
-func (q *Query) uncheckedReason(r *queryRun) error {
-	if r.Partial {
-		return strategy.ErrManyRows
-	}
-	for _, t := range r.Tables {
-		if name := t.ComputedColumn(); name != "" {
-			return fmt.Errorf("the view %s computes its column %s, so a save of that value is not checked", t.View.Name, name)
-		}
-		if name := t.Counter(); name != "" && q.sharesRows(t) {
-			return strategy.PendingDebits(t.Table, name)
-		}
-	}
-	return nil
 }

@@ -44,5 +44,5 @@ func (a *Checker) rememberReturned(ctx context.Context, d *dependency) error {
 	r.request.Query = summaryOf(s)
 	r.request.Proven = true
 	r.addTable(t, nil)
-	return a.record(ctx, s, source.Optional.ReadTracker != nil, &r)
+	return a.record(ctx, s, &r)
 }

@@ -3,6 +3,7 @@ package attempt
 import (
 	"context"
 
+	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 )
@@ -17,6 +18,8 @@ const MaxSubtransactions = 32
 type Checkpoint struct {
 	attempt   *Attempt
 	savepoint string
+	// locks belongs to the savepoint.
+	locks image.LocksMark
 
 	// These fields hold the attempt's bookkeeping at the time of the checkpoint.
 	journal      journal.Position
@@ -31,7 +34,7 @@ func (a *Attempt) Mark(ctx context.Context, savepoint string) (*Checkpoint, erro
 		return nil, err
 	}
 	c := a.Here()
-	c.savepoint = savepoint
+	c.savepoint, c.locks = savepoint, a.journal.Locks.Mark()
 	return &c, nil
 }
 
@@ -44,8 +47,12 @@ func (a *Attempt) Here() Checkpoint {
 func (c *Checkpoint) Rewind(ctx context.Context) error {
 	return c.rewind(func() error {
 		_, err := c.attempt.session.Exec(ctx, "ROLLBACK TO SAVEPOINT "+c.savepoint)
-		if err != nil || c.changed {
+		if err != nil {
 			return err
+		}
+		c.attempt.journal.Locks.Truncate(c.locks) // The next run may avoid a row that another transaction holds.
+		if c.changed {
+			return nil
 		}
 		return c.attempt.Unseen.Recount(ctx, c.attempt.session)
 	})

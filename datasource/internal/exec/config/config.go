@@ -32,6 +32,8 @@ type Source struct {
 	UndoLog  *undolog.Log
 	// Side is the pool of side connections, for reads that must stay out of the application's transaction.
 	Side *sidepool.Pool
+	// Spares is the pool of spare connections; see session.Sparer.
+	Spares *sidepool.Pool
 	// Log discards its messages by default. Warnings is for messages that the user should see even then.
 	Log, Warnings *slog.Logger
 	// BranchData is the application data with which branches are registered.
@@ -44,7 +46,7 @@ type Source struct {
 	// LockReads makes queries lock their rows, and refuses a query that cannot.
 	LockReads bool
 	// CommittedReads refuses a branch that overwrites a value that has changed since its global transaction read it.
-	// Without LockReads it also decides how queries are protected; see ChoosesProtection.
+	// It also keeps statements from seeing undecided changes; see package read.
 	CommittedReads bool
 	// BesideXA is true if the data source also runs XA branches, whose writes are checked against its queries.
 	BesideXA bool
@@ -73,10 +75,6 @@ type Source struct {
 
 // ProtectsReads reports whether queries are kept from returning values that may still be rolled back.
 func (s *Source) ProtectsReads() bool { return s.LockReads || s.CommittedReads }
-
-// ChoosesProtection reports whether AT chooses how to protect each query: with a check at the coordinator where that is
-// possible, and otherwise with locks. A query that allows neither still runs, with a warning.
-func (s *Source) ChoosesProtection() bool { return s.CommittedReads && !s.LockReads }
 
 // CountsFound reports whether an UPDATE on this data source counts all matched rows, and not only the changed ones. It
 // finds out by a trial on undo_log. If the trial is impossible, it relies on the DSN.

@@ -193,7 +193,7 @@ func (c sideConnection) QueryContext(ctx context.Context, query string, args []d
 }
 
 func (c sideConnection) send(ctx context.Context, query string, named []driver.NamedValue) (response, error) {
-	if query == c.story.source.Dialect.Begin() || query == "COMMIT" || query == "ROLLBACK" {
+	if slices.Contains(append(c.story.source.Dialect.BeginSnapshot(), "COMMIT", "ROLLBACK"), query) {
 		return response{}, nil
 	}
 	var args []any

@@ -26,7 +26,7 @@ func (c coordinator) ask(request string) (string, ext.Decided, error) {
 	text := c.story.ask("tc", request)
 	decided := ext.Decided{Cursor: 1}
 	switch text {
-	case "", "free", "queue":
+	case "", "free", "queue", "open", "committed", "undone":
 		decided.CleanFor = time.Hour
 	case "dirty":
 		decided.CleanFor = time.Microsecond
@@ -99,6 +99,9 @@ func (c coordinator) CheckDecided(_ context.Context, _, _, keys string, q ext.Ch
 // columns of each table, and how many rows and searched keys (lookups) the request
 // lists. The reply "queue" tells the query to queue for all its rows.
 func (c coordinator) CheckRead(_ context.Context, _, _, keys string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	if read.Writers != nil && keys == "" && len(read.Tables) == 0 {
+		return c.listWriters(*read.Writers)
+	}
 	request := strings.TrimSpace("check read " + formatKeys(keys, q.Shared, q.Groups))
 	var rows []uint64
 	for _, table := range read.Tables {
@@ -114,11 +117,42 @@ func (c coordinator) CheckRead(_ context.Context, _, _, keys string, q ext.Check
 	if read.Locked {
 		request += ", locked"
 	}
-	text, decided, err := c.ask(request)
-	if text == "queue" {
-		return decided, ext.ReadChecked{QueueFor: rows}, nil
+	if read.Writers != nil {
+		request += fmt.Sprint(", list writers of ", read.Writers.Tables)
 	}
-	return decided, ext.ReadChecked{Remembered: decided.CleanFor == time.Hour || read.Proven}, err
+	text, decided, err := c.ask(request)
+	checked := writersOf(text)
+	if text == "queue" {
+		checked.QueueFor = rows
+	} else {
+		checked.Remembered = decided.CleanFor == time.Hour || read.Proven
+	}
+	return decided, checked, err
+}
+
+// listWriters handles a request that has nothing but a WriterQuery.
+func (c coordinator) listWriters(q ext.WriterQuery) (ext.Decided, ext.ReadChecked, error) {
+	if c.story.has("untracked") {
+		return ext.Decided{}, ext.ReadChecked{}, errors.ErrUnsupported
+	}
+	request := fmt.Sprint("list writers of ", q.Tables)
+	if q.Await != "" {
+		request = "await " + q.Await
+	} else if q.BeginsScan {
+		request = "begin a scan"
+	}
+	text, decided, err := c.ask(request)
+	return decided, writersOf(text), err
+}
+
+// writersOf lists the only branch of the transaction "other", if the reply is one of its states.
+func writersOf(reply string) ext.ReadChecked {
+	states := map[string]ext.WriterState{"open": ext.WriterOpen, "committed": ext.WriterCommitted, "undone": ext.WriterUndone}
+	checked := ext.ReadChecked{WritersFor: time.Hour}
+	if state, listed := states[reply]; listed {
+		checked.Writers = []ext.Writer{{XID: "other", Branch: 1, State: state}}
+	}
+	return checked
 }
 
 func (c coordinator) CheckWrites(context.Context, string, string, ext.CheckWrites) (*ext.StaleWrite, error) {

@@ -75,6 +75,9 @@ func (s *story) send(ctx context.Context, connection, query string, args []any) 
 		r.id = numbers[1].(int64)
 	case "undo":
 		r.rows = [][]any{s.undoRow(rest)}
+		if strings.HasPrefix(query, "SELECT xid, branch_id") {
+			r.rows[0] = append([]any{"other", int64(1)}, r.rows[0]...)
+		}
 	default:
 		r.rows = s.parseRows(text)
 	}

@@ -29,6 +29,7 @@
 //	free, held             the coordinator reports no conflict, or that the transaction "other" holds the rows
 //	rolling-back, deadlock the holder is rolling back, or is waiting for this transaction
 //	dirty, unknown         the rows are free, but were just rolled back, or the coordinator does not know their past
+//	open, committed, undone   the rows are free, and a branch of "other" in this state has changed the tables
 //	queue                  the coordinator advises a query to reserve its rows
 //	unreachable            the request to the coordinator fails
 //

@@ -38,7 +38,7 @@ func (j *Journal) OverwritesAfter(since time.Time) iter.Seq[Overwrite] {
 }
 
 func (w write) overwrittenColumns(r rowChange) (names []string) {
-	for _, c := range r.columnWrites(w.table, w.classifyColumns(r.before), false /* ownRow */) {
+	for _, c := range w.columnWrites(r, w.classifyColumns(r.before), false /* ownRow */) {
 		if c.IsVersion {
 			return nil
 		}

@@ -2,7 +2,6 @@ package journal
 
 import (
 	"iter"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -180,7 +179,7 @@ func (w write) rows() iter.Seq[rowChange] {
 func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 	return func(yield func(ext.RowWrite) bool) {
 		for _, w := range j.writes {
-			var columns []ext.ColumnWrite
+			var columns []assignedColumn
 			for r := range w.rows() {
 				if columns == nil {
 					columns = w.classifyColumns(r.beforeOrAfter)
@@ -190,7 +189,7 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 				described := ext.RowWrite{
 					Row:        r.fingerprint,
 					LockKey:    []byte(lock.String()),
-					Columns:    r.columnWrites(w.table, columns, inserted[r.fingerprint]),
+					Columns:    w.columnWrites(r, columns, inserted[r.fingerprint]),
 					KeysBefore: keyFingerprints(w.table, r.before),
 					KeysAfter:  keyFingerprints(w.table, r.after),
 					Search:     w.search,
@@ -214,30 +213,33 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 	}
 }
 
+// assignedColumn describes how a statement assigns a column, apart from the values in a row.
+type assignedColumn struct {
+	ext.ColumnWrite
+	// isTested is set if the statement compares the column with one value. usesItself is set if its new value mentions it.
+	isTested, usesItself bool
+}
+
 // classifyColumns determines for each column of the images whether the statement overwrites it. An overwrite replaces a value
 // (n = ?) instead of building on it (n = n - 1). A delete overwrites all columns.
 //
-// A timestamp such as updated_at never counts as overwritten, because ORMs add it to relative updates too. Neither does
-// a column that the statement compares and swaps, as in SET status = 'paid' WHERE status = 'open'.
-func (w write) classifyColumns(sample image.Row) []ext.ColumnWrite {
+// A column that the statement compares and swaps does not count, as in SET status = 'paid' WHERE status = 'open'.
+func (w write) classifyColumns(sample image.Row) []assignedColumn {
 	isDelete := len(w.after.Rows) == 0
-	columns := make([]ext.ColumnWrite, len(sample))
+	columns := make([]assignedColumn, len(sample))
 	for i, f := range sample {
-		columns[i] = ext.ColumnWrite{Name: f.Name, Overwrites: isDelete}
+		columns[i].ColumnWrite = ext.ColumnWrite{Name: f.Name, Overwrites: isDelete}
 	}
 	for _, target := range w.assigningTargets() {
 		for i := range columns {
 			w.classifyAssignment(target, &columns[i])
 		}
 	}
-	for i, c := range columns {
-		columns[i].Overwrites = c.Overwrites && !counter.IsTimestamp(w.table, c.Name)
-	}
 	return columns
 }
 
 // classifyAssignment updates the flags of column c according to the way in which one target assigns it.
-func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
+func (w write) classifyAssignment(target plan.Target, c *assignedColumn) {
 	st := target.Statement
 	isColumn := func(name string) bool { return strings.EqualFold(name, c.Name) }
 	position := slices.IndexFunc(st.Set, isColumn)
@@ -250,14 +252,16 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	}
 
 	relative := w.isRelative(target, position)
-	testedInWhere := testsInWhere(st, c.Name)
-	if !relative && !testedInWhere {
+	c.isTested = testsInWhere(st, c.Name)
+	c.usesItself = w.statement.Reads.UsesItself(c.Name)
+	if !relative && !c.isTested {
 		c.Overwrites = true
 	}
-	c.OverwritesNull = !testedInWhere && w.statement.Reads.IsFromClock(c.Name) && mayRecordEvent(w.table, c.Name)
-	// A version column is one that the statement both tests and advances, as in
-	// optimistic locking.
-	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
+	// The clock may record that something has happened once, as in used_at.
+	column, _ := w.table.Column(c.Name)
+	c.OverwritesNull = !c.isTested && column.Nullable && w.statement.Reads.IsFromClock(c.Name) && !counter.IsTimestamp(w.table, c.Name)
+	// A version column is one that the statement both tests and advances, as in optimistic locking.
+	c.IsVersion = c.isTested && relative
 }
 
 // testsInWhere reports whether the statement compares a column with one value, as in WHERE status = 'open'.
@@ -265,20 +269,6 @@ func testsInWhere(st *sqlparse.Statement, column string) bool {
 	return slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
 		return strings.EqualFold(e.Column, column) && len(e.Values) == 1
 	})
-}
-
-var recurringEvent = regexp.MustCompile(`(?i)last|seen|^read_?(at|time)|^viewed|visited|login|accessed|heartbeat`)
-
-// mayRecordEvent reports whether a time column may say that something has happened once, like used_at, and not when it
-// happened last, like updated_at or last_login.
-func mayRecordEvent(t *schema.Table, column string) bool {
-	c, _ := t.Column(column)
-	return c.Nullable && !counter.IsTimestamp(t, column) && !recurringEvent.MatchString(column)
-}
-
-// looksLikeVersion reports whether a column is a timestamp, or has "version" in its name.
-func looksLikeVersion(t *schema.Table, column string) bool {
-	return counter.IsTimestamp(t, column) || strings.Contains(strings.ToLower(column), "version")
 }
 
 // assigningTargets returns the parts of the statement that may assign columns of the table. The plan has only one
@@ -320,20 +310,24 @@ func (w write) isRelative(t plan.Target, position int) bool {
 // columnWrites returns the columns that the row's change overwrites or modifies, with the fingerprints of their old and
 // new values. The coordinator does not need the rest. ownRow is true if the global transaction has inserted the row
 // itself.
-func (r rowChange) columnWrites(table *schema.Table, columns []ext.ColumnWrite, ownRow bool) (written []ext.ColumnWrite) {
-	for _, c := range columns {
-		c.Overwrites = c.Overwrites && !ownRow
-		before, found := r.before.Field(c.Name)
-		if found {
+func (w write) columnWrites(r rowChange, columns []assignedColumn, ownRow bool) (written []ext.ColumnWrite) {
+	for _, assigned := range columns {
+		c := assigned.ColumnWrite
+		before, hasBefore := r.before.Field(c.Name)
+		latest := before
+		if hasBefore {
 			c.Before = image.Fingerprint(before.Value)
 		}
-		if f, found := r.after.Field(c.Name); found {
-			c.After = image.Fingerprint(f.Value)
+		if after, found := r.after.Field(c.Name); found {
+			c.After, latest = image.Fingerprint(after.Value), after
 		}
+		c.Overwrites = c.Overwrites && !ownRow && !IsUpdateStamp(w.table, latest, w.at) &&
+			!(assigned.usesItself && hasAppended(before.Value, latest.Value))
+		c.IsVersion = c.IsVersion || assigned.isTested && advances(before.Value, latest.Value, w.at)
 		modified := r.before != nil && c.Before != c.After
 		c.OverwritesNull = c.OverwritesNull && !ownRow && r.before != nil && c.Before != ext.NullFingerprint
 		if c.Overwrites || c.OverwritesNull || modified {
-			c.BeforeAlias = image.FingerprintAlias(table, before)
+			c.BeforeAlias = image.FingerprintAlias(w.table, before)
 			written = append(written, c)
 		}
 	}
@@ -352,4 +346,12 @@ func keyFingerprints(t *schema.Table, row image.Row) []uint64 {
 		}
 	}
 	return keys
+}
+
+// WholeAfterImage returns the after image of the change with the given index. Under CommittedReads it has all columns.
+func (j *Journal) WholeAfterImage(index int) image.Image {
+	if index < len(j.writes) {
+		return j.writes[index].after
+	}
+	return j.changes[index].After
 }

@@ -51,16 +51,10 @@ const (
 	UnforeseenRow
 	// MoreRows means that a query under LockReads has found rows that it had not locked.
 	MoreRows
-	// ReadAgain means that a checked query may have seen a value that was rolled back, or has just been granted
-	// its rows.
+	// ReadAgain means that an attempt has ended with a read.Outcome. ReadAfterRestart is the same, if the next one needs a new
+	// snapshot or must first wait outside of its transaction.
 	ReadAgain
-	// ReadAfterRestart is like ReadAgain, but the query needs a new snapshot or must first wait outside of its
-	// transaction.
 	ReadAfterRestart
-	// NeedsLocks means that a query cannot be checked after all, and must lock its rows.
-	NeedsLocks
-	// Unprotectable means that AT can neither lock nor check a query, which must run unprotected instead.
-	Unprotectable
 
 	// reasonCount is the number of reasons. It must stay the last constant.
 	reasonCount
@@ -125,11 +119,9 @@ var rules = [reasonCount]rule{
 	Deadlock:  {limit: unlimited, when: ifTimeLeft, statement: Again, segment: Again, sentSegment: Again},
 	LateRow:   {limit: 8, statement: Again, sentSegment: Stepwise},
 
-	// These reasons apply to queries that CommittedReads protects.
-	ReadAgain:        {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Again},
-	ReadAfterRestart: {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Wait},
-	NeedsLocks:       {text: "the query must lock its rows", limit: 1, harmless: true, statement: Again},
-	Unprotectable:    {text: "the query cannot be protected", limit: 1, harmless: true, statement: Again},
+	// Package read limits these attempts.
+	ReadAgain:        {text: "the query must run again", limit: unlimited, harmless: true, statement: Again},
+	ReadAfterRestart: {text: "the query must run again", limit: unlimited, harmless: true, statement: Wait},
 
 	// These reasons repeat only a strategy's run within an attempt; see Attempt.Rerun.
 	ConcurrentUpdate: {limit: 19},

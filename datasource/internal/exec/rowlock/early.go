@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // A branch normally registers with the coordinator at the local COMMIT. An
@@ -30,11 +31,11 @@ func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.reservesRo
 //
 // The rows must already be changed and locked in the database, so that branches still register in the order of their
 // changes.
-func (l *Locker) RegisterDuring(ctx context.Context, keys lockkey.Set, work func()) {
+func (l *Locker) RegisterDuring(ctx context.Context, keys lockkey.Set, columns []ext.ChangedColumns, work func()) {
 	r := &earlyRegistration{keys: keys}
 	l.early = r
 	var registering sync.WaitGroup
-	registering.Go(func() { r.branchID, r.err = l.register(ctx, keys) })
+	registering.Go(func() { r.branchID, r.err = l.register(ctx, keys, columns) })
 	defer registering.Wait()
 	work()
 }

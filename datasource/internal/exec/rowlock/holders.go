@@ -122,12 +122,17 @@ func (l *Locker) statusOf(ctx context.Context, xid string) protocol.GlobalStatus
 
 // mayRollBack returns false for a transaction that commits, or that the coordinator has forgotten.
 func mayRollBack(status protocol.GlobalStatus) bool {
+	return !IsCommitting(status) && status != protocol.StatusFinished
+}
+
+// IsCommitting reports whether a transaction has been decided to commit.
+func IsCommitting(status protocol.GlobalStatus) bool {
 	switch status {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting, protocol.StatusCommitted,
-		protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout, protocol.StatusStopCommitOrCommitRetry, protocol.StatusFinished:
-		return false
+		protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout, protocol.StatusStopCommitOrCommitRetry:
+		return true
 	}
-	return true
+	return false
 }
 
 func isRollingBack(status protocol.GlobalStatus) bool {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -45,9 +46,9 @@ type rowRead struct {
 	values []columnValue
 	// found is the fingerprint of the row that a search has found, or 0.
 	found uint64
-	// exposed is true if other global transactions could change the row after the read. A second read then does not
+	// exposure says whether other global transactions could change the row after the read. A second read then does not
 	// replace the values, because the application may still save the first ones.
-	exposed bool
+	exposure read.Exposure
 	// refused is true if a save has failed since the read. The application then loads the row again, and that read counts.
 	refused bool
 }
@@ -60,13 +61,19 @@ type columnValue struct {
 	value uint64
 }
 
+func (r rowRead) isProtected() bool { return r.exposure == read.Protected }
+func (r rowRead) isRewritten() bool { return r.exposure == read.Rewritten }
+
 func (r rowRead) index(column string) int {
 	return slices.IndexFunc(r.values, func(c columnValue) bool { return c.name == column })
 }
 
 // after returns the knowledge after a query has read the columns. A query without values has locked them.
-func (r rowRead) after(query, table string, columns []string, values []uint64, exposed bool) rowRead {
-	next := rowRead{query: query, table: table, values: slices.Clone(r.values), exposed: r.exposed || exposed}
+func (r rowRead) after(query, table string, columns []string, values []uint64, exposure read.Exposure) rowRead {
+	next := rowRead{query: query, table: table, values: slices.Clone(r.values), exposure: max(r.exposure, exposure)}
+	if r.refused {
+		next.exposure = max(min(r.exposure, read.Exposed), exposure)
+	}
 	for i, name := range columns {
 		c := columnValue{name, anyValue}
 		if len(values) > 0 {
@@ -74,30 +81,29 @@ func (r rowRead) after(query, table string, columns []string, values []uint64, e
 		}
 		if known := r.index(name); known < 0 {
 			next.values = append(next.values, c)
-		} else if !r.exposed || r.refused || c.value == anyValue {
+		} else if r.isProtected() || r.refused || c.value == anyValue {
 			next.values[known] = c
 		}
 	}
 	return next
 }
 
-// RememberRead records a query's values in this data source. exposed is true if the query's locks do not keep other
-// global transactions from changing them.
-func (l *Locker) RememberRead(read ext.CheckRead, exposed bool) {
-	l.exposedReads = l.exposedReads || exposed
+// RememberRead records a query's values in this data source.
+func (l *Locker) RememberRead(request ext.CheckRead, exposure read.Exposure) {
+	l.exposure = max(l.exposure, exposure)
 	l.noteTriggers() // The query may have seen their effects, even if the local transaction rolls back.
 	m := &l.shared.reads
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.readers.PutBounded(l.xid(), true, heldPerGeneration)
-	for _, table := range read.Tables {
+	for _, table := range request.Tables {
 		for _, row := range table.Rows {
 			key := l.rowKey(row[0])
-			m.rows.PutBounded(key, m.rows.Get(key).after(read.Query, table.Table, table.Columns, row[1:], exposed), heldPerGeneration)
+			m.rows.PutBounded(key, m.rows.Get(key).after(request.Query, table.Table, table.Columns, row[1:], exposure), heldPerGeneration)
 		}
 		for _, lookup := range table.Lookups {
 			if key := l.lookupKey(lookup[0]); m.rows.Get(key).query == "" {
-				m.rows.PutBounded(key, rowRead{query: read.Query, table: table.Table, found: lookup[1], exposed: exposed}, heldPerGeneration)
+				m.rows.PutBounded(key, rowRead{query: request.Query, table: table.Table, found: lookup[1], exposure: exposure}, heldPerGeneration)
 			}
 		}
 	}
@@ -166,7 +172,7 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 	key := l.rowKey(w.Row)
 	read := l.readOf(key)
 	if r := w.Reread; r != nil {
-		l.readsAfterCommit[key] = read.after(r.Query, r.Table, r.Columns, r.Values, l.exposedReads)
+		l.readsAfterCommit[key] = read.after(r.Query, r.Table, r.Columns, r.Values, l.exposure)
 		return nil
 	}
 	if stale := l.checkLookups(ctx, w, read, own); stale != nil {
@@ -189,7 +195,8 @@ func (l *Locker) checkLocalRead(ctx context.Context, w ext.RowWrite, own *ownCha
 		case *known != c.Before && !c.Replaces(*known):
 			own.add(w.Row, c.Name, c.Before, c.After)
 			own.addAlias(w.Row, c.Name, c.Before, c.BeforeAlias)
-		case *known == c.Before, own.lead(ctx, w.Row, c.Name, *known, c.Before), own.acceptsUnknownWriter(ctx, read, w.Row, c.Name):
+		case *known == c.Before, !read.isRewritten() && own.lead(ctx, w.Row, c.Name, *known, c.Before),
+			own.acceptsUnknownWriter(ctx, read, w.Row, c.Name):
 			*known = c.After
 		default:
 			return &ext.StaleWrite{Column: c.Name, Query: read.query}

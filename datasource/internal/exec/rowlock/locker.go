@@ -18,6 +18,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/config"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
@@ -72,12 +73,14 @@ type Locker struct {
 	noReads bool
 	// readsAfterCommit holds the entries of localReads that the branch's writes replace if it commits.
 	readsAfterCommit map[readKey]rowRead
-	// exposedReads is true if a read of this local transaction was exposed; see rowRead.
-	exposedReads bool
+	// exposure is the highest of this local transaction's reads.
+	exposure read.Exposure
 
 	// reservesRows is true if the current statement reserves its rows. It may wait for them until deadline.
 	reservesRows bool
 	deadline     time.Time
+	// skipping is true if it skips held rows instead.
+	skipping bool
 	// plan is the current statement's plan. It is nil before planning, and for
 	// statements of a batch that run together.
 	plan *plan.Plan
@@ -137,10 +140,13 @@ type Taken struct {
 func (t *Taken) Error() string { return t.Conflict.Error() }
 func (t *Taken) Unwrap() error { return t.Conflict }
 
+// IsHolder reports whether err is a lock conflict with a transaction that is still open.
+func IsHolder(err error) bool {
+	_, stale := errors.AsType[*staleWrite](err)
+	return errors.Is(err, rm.ErrLockConflict) && !stale
+}
+
 // CanWait reports whether err is a lock conflict that waiting may resolve. That
 // excludes a deadlock, and a write that was refused because it is based on an
 // outdated read.
-func CanWait(err error) bool {
-	_, stale := errors.AsType[*staleWrite](err)
-	return errors.Is(err, rm.ErrLockConflict) && !errors.Is(err, rm.ErrDeadlock) && !stale
-}
+func CanWait(err error) bool { return IsHolder(err) && !errors.Is(err, rm.ErrDeadlock) }

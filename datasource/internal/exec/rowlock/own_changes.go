@@ -82,7 +82,7 @@ func (o *ownChanges) acceptsUnknownWriter(ctx context.Context, read rowRead, row
 	o.load(ctx)
 	l := o.locker
 	mayBeOwn := o.inexact || o.recomputed[cell{row, column}] || l.triggerMayHaveWritten(read.table) || inflight.HasOpaqueBranch(l.xid())
-	if read.exposed || !mayBeOwn {
+	if !read.isProtected() || !mayBeOwn {
 		return false
 	}
 	l.shared.reads.warnedOfUnknownWriter.Do(func() {

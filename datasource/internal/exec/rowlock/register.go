@@ -20,12 +20,12 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 	if early := l.early; early != nil && (early.keys == keys || early.err != nil) {
 		l.early = nil
 		if early.err == nil && l.isUnchangedHandlerBranch() { // the early registration could not know this yet
-			l.report(ctx, early.branchID, protocol.BranchPhaseOneDone, l.branchData())
+			l.report(ctx, early.branchID, protocol.BranchPhaseOneDone, l.branchData(l.journal.ChangedColumns()))
 		}
 		return early.branchID, early.err
 	}
 	l.DropEarly(ctx)
-	return l.register(ctx, keys)
+	return l.register(ctx, keys, l.journal.ChangedColumns())
 }
 
 // isUnchangedHandlerBranch reports whether the branch belongs to a request handler,
@@ -41,8 +41,8 @@ func (l *Locker) isUnchangedHandlerBranch() bool {
 }
 
 // branchData returns the application data for the branch's registration, with the flags that apply to it.
-func (l *Locker) branchData() string {
-	data := ext.BranchChecked.AddTo(l.source.BranchData)
+func (l *Locker) branchData(columns []ext.ChangedColumns) string {
+	data := ext.WithChangedColumns(ext.BranchChecked.AddTo(l.source.BranchData), columns)
 	if l.isUnchangedHandlerBranch() {
 		data = ext.BranchUnchanged.AddTo(data)
 	}
@@ -50,9 +50,9 @@ func (l *Locker) branchData() string {
 }
 
 // register sends the request that registers the branch with the locks in keys.
-func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
+func (l *Locker) register(ctx context.Context, keys lockkey.Set, columns []ext.ChangedColumns) (id int64, err error) {
 	scope := l.tx.Scope()
-	data := l.branchData()
+	data := l.branchData(columns)
 	// With CommittedReads, the coordinator sets l.noReads if it knows of no reads
 	// with which to compare the writes.
 	var noReads *bool
@@ -181,7 +181,7 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 //   - An implicit transaction, which AT has begun for an autocommit call, gets a *Taken at once.
 //     That error makes it roll back before it waits.
 func (l *Locker) askUnderLock(ctx context.Context, ownerXID string, keys lockkey.Set, ask func(wait time.Duration) error) error {
-	mayWait := !l.tx.Implicit() && l.session.Caps.RowLocks && l.timedOut == nil
+	mayWait := !l.tx.Implicit() && l.session.Caps.RowLocks && l.timedOut == nil && !l.skipping
 	if mayWait {
 		poller := sidepool.Poller{
 			For:      "global locks, with local locks held",

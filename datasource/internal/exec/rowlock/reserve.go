@@ -48,6 +48,9 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	}
 }
 
+// SetSkipping says whether the current attempt gets a conflict at once for rows that it has locked in the database.
+func (l *Locker) SetSkipping(skipping bool) { l.skipping = skipping }
+
 // StartBatch must be called before a batch. In an implicit transaction, it postpones the statements' reservations until
 // EndBatch. It does not if the batch has a protected query, which may have to register its locks at once.
 func (l *Locker) StartBatch(hasProtectedQuery bool) {

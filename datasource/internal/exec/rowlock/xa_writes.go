@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
-	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/config"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
@@ -176,7 +176,7 @@ func (t loadedTable) currentValues(ctx context.Context, r rowread.Reader, empty 
 		return nil, err
 	}
 	isChecked := func(column string) bool {
-		return t.columns[column] && overwrites.Include(column) && !counter.IsTimestamp(t.table, column)
+		return t.columns[column] && overwrites.Include(column)
 	}
 	columns := slices.DeleteFunc(slices.Clone(t.table.Columns), func(c schema.Column) bool { return !t.table.IsKey(c.Name) && !isChecked(c.Name) })
 	where, args := r.Dialect.WhereKeys("", t.table, keys)
@@ -187,7 +187,7 @@ func (t loadedTable) currentValues(ctx context.Context, r rowread.Reader, empty 
 	for _, row := range rows {
 		w := t.writeOf(row, image.RowFingerprint(t.table, row), empty)
 		for _, f := range row {
-			if value := image.Fingerprint(f.Value); isChecked(f.Name) {
+			if value := image.Fingerprint(f.Value); isChecked(f.Name) && !journal.IsUpdateStamp(t.table, f, time.Now()) {
 				w.Columns = append(w.Columns, ext.ColumnWrite{
 					Name: f.Name, Before: value, BeforeAlias: image.FingerprintAlias(t.table, f), After: value, Overwrites: true,
 				})

@@ -22,6 +22,7 @@ import (
 // Cache holds the state that all Checkers of one data source share. The zero value is ready to use.
 type Cache struct {
 	functions functionCache
+	relations relationCache
 	reads     readChecks
 }
 
@@ -29,6 +30,7 @@ type Cache struct {
 func (c *Cache) Forget(d dialect.Dialect) {
 	d.Tables().Clear()
 	c.functions.clear()
+	c.relations.clear()
 }
 
 // Checker verifies the schemas of the tables that one local transaction uses. A check takes a table lock that blocks

@@ -70,6 +70,7 @@ func (f *functionCache) put(key functionKey, function cachedFunction) {
 func (c *Cache) NoteError(err error) {
 	if sqlerr.NoFunction(err) || sqlerr.NoTable(err) {
 		c.functions.clear()
+		c.relations.clear()
 	}
 }
 
@@ -141,18 +142,17 @@ func readFunction(ctx context.Context, s *session.Session, catalog meta.Queryer,
 	function, err := s.Dialect.Function(ctx, catalog, s.Source.Side.Try, call)
 	if err != nil {
 		// A hidden body may read tables.
-		function.Reads = isUntested(s, err)
+		function.Reads.Anything = isUntested(s, err)
 		return function, err
 	}
-	if s.Source.ProtectsReads() {
-		function.Reads, err = meta.FunctionReads(ctx, catalog, s.Dialect.ID(), call)
-		if err != nil {
-			return function, err
-		}
+	if !s.Source.ProtectsReads() {
+		return function, nil
 	}
-	if s.Source.ChoosesProtection() {
-		function.Effects, err = meta.EffectsOf(ctx, catalog, s.Dialect.ID(), call)
+	function.Reads, err = meta.FunctionReads(ctx, catalog, s.Dialect.ID(), call)
+	if err != nil {
+		return function, err
 	}
+	function.Effects, err = meta.EffectsOf(ctx, catalog, s.Dialect.ID(), call)
 	return function, err
 }
 

@@ -38,7 +38,8 @@ var querySeed = maphash.MakeSeed()
 // results change with the schema. It takes no lock, and returns retry.SchemaChanged
 // after a migration.
 //
-// A table is checked at most once a second, and also for each new query, because that query may use a new column.
+// A table is checked at most once a second, and also for each new query, because that query may use a new column. If query
+// is "", it is checked in any case.
 func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {
 	checks := &c.cache.reads
 	tableKey := readCheck{table: table}
@@ -47,7 +48,7 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 
 	checks.mu.Lock()
 	isNewQuery := checks.checkedAt.Get(queryKey).IsZero()
-	due := isNewQuery || now.Sub(checks.checkedAt.Get(tableKey)) >= readCheckInterval
+	due := query == "" || isNewQuery || now.Sub(checks.checkedAt.Get(tableKey)) >= readCheckInterval
 	checks.mu.Unlock()
 	if !due {
 		return nil

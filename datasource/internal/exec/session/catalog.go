@@ -33,8 +33,7 @@ func (q Catalog) OnlyReads() bool { return !q.session.ServesWrite }
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	s := q.session
 	if q.needsSide(query) {
-		side := &Outside{source: s.Source}
-		if rows, err := side.Query(ctx, query, args...); err == nil {
+		if rows, err := s.Side().Query(ctx, query, args...); err == nil {
 			return rows, nil
 		}
 		s.tx.readCatalog = true

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 )
 
 // foundRows holds the row count of the application's latest query, which MySQL's FOUND_ROWS() must report.
@@ -13,9 +15,19 @@ type foundRows struct {
 	known, displaced bool
 }
 
-// NoteFoundRows records the row count of the application's query, before AT sends further queries.
-func (s *Session) NoteFoundRows(count int) {
-	s.found = foundRows{count: count, known: s.Caps.ScanLocks} // Only servers with InnoDB have FOUND_ROWS().
+// NoteFoundRows records the row count of the application's query, before AT sends further queries. calculated is true if the
+// query has SQL_CALC_FOUND_ROWS.
+func (s *Session) NoteFoundRows(ctx context.Context, result Result, calculated bool) error {
+	count := int64(len(result.Extra))
+	if calculated {
+		rows, err := s.Driver.Query(ctx, "SELECT FOUND_ROWS()")
+		if err != nil {
+			return err
+		}
+		count, _ = dialect.Int(rows[0][0])
+	}
+	s.found = foundRows{count: int(count), known: s.Caps.ScanLocks, displaced: calculated} // Only servers with InnoDB have FOUND_ROWS().
+	return nil
 }
 
 // RestoreFoundRows must be called before each text of the application. If the text would get the FOUND_ROWS() of one of

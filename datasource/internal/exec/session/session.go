@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/lru"
 )
 
 // Session represents one connection of the application. It is not safe for concurrent use.
@@ -31,6 +32,8 @@ type Session struct {
 	ServesWrite bool
 	// CallBegan is when the application's current call began. A call may be a batch of statements.
 	CallBegan time.Time
+	// Broken is set if the connection should be closed, for example because a ROLLBACK has failed.
+	Broken bool
 
 	settings Settings
 	tx       transaction
@@ -41,6 +44,9 @@ type Session struct {
 	// writesSent counts the statements that AT has sent to change rows.
 	writesSent int
 	found      foundRows
+	trees      lru.Cache[*sqlparse.Tree]
+	// rewrite is set during Rewriting.
+	rewrite Rewrite
 }
 
 // beginState is the progress of a deferred BEGIN.
@@ -81,8 +87,12 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 	if err := s.Flush(ctx); err != nil {
 		return nil, err
 	}
+	st, _, err := s.rewritten(dialect.Statement{SQL: query, Args: args})
+	if err != nil {
+		return nil, err
+	}
 	s.found.displaced = true
-	return s.query(ctx, s.OwnText(query), args)
+	return s.query(ctx, s.OwnText(st.SQL), st.Args)
 }
 
 // OwnText returns the text to send for one of AT's own queries. A session may have a time limit that applies to queries
@@ -123,6 +133,11 @@ func (s *Session) Run(ctx context.Context, cmd Command) (Result, error) {
 	if err := s.DetectAbort(ctx, cmd.SQL); err != nil {
 		return Result{}, err
 	}
+	st, changed, err := s.rewritten(cmd.Statement)
+	if err != nil {
+		return Result{}, err
+	}
+	cmd.Statement, cmd.Rebuilt = st, cmd.Rebuilt || changed
 	s.found = foundRows{}
 	result, err := s.Driver.Run(ctx, cmd)
 	if cmd.Fetch == Buffer {

@@ -91,6 +91,7 @@ var (
 func (s *Session) Watch(query string) (migrates bool) {
 	s.settings.invalidateAfterText()
 	if IsPlain(s.Dialect.ID(), query) && !strings.Contains(query, "search_path") { // a SELECT may call set_config
+		s.settings.customized = s.settings.customized || strings.Contains(query, "set_config") || strings.Contains(query, "SET_CONFIG")
 		return false
 	}
 

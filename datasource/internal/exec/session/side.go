@@ -29,6 +29,9 @@ type Outside struct {
 // Outside returns an Outside that uses this session's role and search path.
 func (s *Session) Outside() *Outside { return &Outside{source: s.Source, path: s.Path()} }
 
+// Side returns an Outside that uses the role and search path of AT's own connections.
+func (s *Session) Side() *Outside { return &Outside{source: s.Source} }
+
 // Query runs a query on a side connection, and returns its rows.
 func (q *Outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
 	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {

@@ -12,7 +12,7 @@ import (
 
 var (
 	// statelessVerbs begin the statements that normally leave no state in the session.
-	statelessVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "MERGE", "VALUES", "SHOW", "EXPLAIN",
+	statelessVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "MERGE", "VALUES", "TABLE", "SHOW", "EXPLAIN",
 		"TRUNCATE", "SAVEPOINT", "RELEASE", "ROLLBACK"}
 	// ddlVerbs begin schema and maintenance statements.
 	ddlVerbs = []string{"CREATE", "ALTER", "DROP", "RENAME", "COMMENT", "GRANT", "REVOKE", "ANALYZE", "VACUUM", "REINDEX", "OPTIMIZE"}
@@ -27,7 +27,7 @@ var (
 // IsPlain reports whether a text is a single statement that changes no setting.
 func IsPlain(d schema.Dialect, query string) bool {
 	switch sqlparse.Verb(d, query) {
-	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH":
+	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "TABLE":
 		return pipeline.IsSingle(query)
 	}
 	return false

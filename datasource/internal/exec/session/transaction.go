@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
@@ -25,6 +26,10 @@ type transaction struct {
 	// usedSpare is true if a query has run on a spare connection, and so may have seen newer rows than the snapshot
 	// has.
 	usedSpare bool
+	// snapshotBy is a time by which the database transaction had taken its snapshot, if it has one. It is zero until then.
+	snapshotBy time.Time
+	// customized is true if a setting may differ from those of a spare connection until the transaction ends.
+	customized bool
 	// savepoints counts the savepoints that AT has set, by name.
 	savepoints map[string]int
 }
@@ -36,6 +41,33 @@ func (s *Session) EnterTx(state txstate.View, isolation sql.IsolationLevel, read
 
 // LeaveTx records that the local transaction has ended.
 func (s *Session) LeaveTx() { s.tx = transaction{} }
+
+// NoteBegin must be called when the local transaction begins a database transaction.
+func (s *Session) NoteBegin() { s.tx.snapshotBy = time.Time{} }
+
+// NoteSnapshot records that a query has started the transaction's snapshot, unless an earlier one has.
+func (s *Session) NoteSnapshot() {
+	if s.tx.snapshotBy.IsZero() {
+		s.tx.snapshotBy = time.Now()
+	}
+}
+
+// SnapshotBy returns a time by which the transaction had taken its snapshot, or zero if that is unknown.
+func (s *Session) SnapshotBy() time.Time { return s.tx.snapshotBy }
+
+// StartSnapshot makes sure that the transaction's snapshot has begun.
+func (s *Session) StartSnapshot(ctx context.Context) error {
+	if !s.tx.snapshotBy.IsZero() {
+		return nil
+	}
+	query := "SELECT 1"
+	if s.Caps.ScanLocks || !s.Caps.RowLocks { // InnoDB and SQLite take a snapshot only to read a table.
+		query += " FROM " + s.Source.UndoLog.TableName() + " WHERE xid = ''"
+	}
+	_, err := s.Query(ctx, query)
+	s.NoteSnapshot()
+	return err
+}
 
 // Savepoint sets a savepoint for AT's own use.
 func (s *Session) Savepoint(ctx context.Context, name string) error {
@@ -54,7 +86,12 @@ func (s *Session) Savepoints(name string) int { return s.tx.savepoints[name] }
 func (s *Session) Isolation() sql.IsolationLevel { return s.tx.requestedLevel }
 
 // LearnLevel stores the isolation level that a schema probe has found. level is "" if the probe does not report it.
-func (s *Session) LearnLevel(level string) { s.tx.reportedLevel = level }
+func (s *Session) LearnLevel(level string) {
+	s.tx.reportedLevel = level
+	if level != "" {
+		s.NoteSnapshot()
+	}
+}
 
 // KnowsOfSnapshot reports whether PostgreSQL has reported an isolation level at which all statements use the first
 // statement's snapshot: REPEATABLE READ or SERIALIZABLE. Unlike UsesSnapshot, it never asks the server.
@@ -73,6 +110,7 @@ func (s *Session) UsesSnapshot(ctx context.Context) bool {
 	}
 	if s.tx.reportedLevel == "" && !s.tx.state.Failed() {
 		s.tx.reportedLevel, _ = d.Isolation(ctx, s)
+		s.NoteSnapshot()
 	}
 	return s.tx.reportedLevel == "" || s.KnowsOfSnapshot()
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
@@ -63,13 +64,13 @@ type RowLocks interface {
 	TryReserve(ctx context.Context, keys lockkey.Set) error
 	Queue(ctx context.Context, keys lockkey.Set) error
 	AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error
-	RegisterDuring(ctx context.Context, keys lockkey.Set, work func())
+	RegisterDuring(ctx context.Context, keys lockkey.Set, columns []ext.ChangedColumns, work func())
 	ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool) (release func(), _ error)
 	NoteRead(table string)
 	NoteMissing(table *schema.Table, fingerprint uint64, search plan.Conflict)
 	NoteLoaded(table *schema.Table, columns []schema.Column, rows []image.Row)
 	NoteSharedRead(table *schema.Table)
-	RememberRead(read ext.CheckRead, exposed bool)
+	RememberRead(ext.CheckRead, read.Exposure)
 
 	HasSharedRead(table *schema.Table) bool
 	SharingSuspended() bool

@@ -178,7 +178,7 @@ func readUpdated(ctx context.Context, s *Step, b beforeImage) (after image.Image
 	locks := s.Session.Source.EmptyLocks
 	registerEarly := s.Locks.MayRegisterEarly() && s.caps.RowLocks && predictable && len(b.rows.Rows) == 1
 	if registerEarly && locks.Add(b.Table, b.rows) == nil {
-		s.Locks.RegisterDuring(ctx, s.KeysOf(&locks), read)
+		s.Locks.RegisterDuring(ctx, s.KeysOf(&locks), journal.ColumnsAssigned(b.Table, b.Updated()), read)
 	} else {
 		read()
 	}

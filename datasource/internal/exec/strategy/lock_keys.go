@@ -2,10 +2,12 @@ package strategy
 
 import (
 	"context"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
@@ -25,6 +27,8 @@ func (s *Step) debitMode(ctx context.Context) journal.DebitMode {
 	switch {
 	case !debits:
 		return journal.NoDebit
+	case s.returnsCounter() && (slices.Contains(s.Statement.Returned, "old") || slices.Contains(s.Statement.Returned, "new")):
+		return journal.ExclusiveDebit // No query can repeat such a clause; see ReturnsSharedCounter.
 	case s.Locks.MayShare(ctx):
 		return journal.SharedDebit
 	}
@@ -88,4 +92,20 @@ func (s *Step) Found(target int) (n int) {
 		}
 	}
 	return n
+}
+
+// ReturnsSharedCounter reports whether the statement is a debit whose RETURNING clause may show the pending debits of others.
+func (s *Step) ReturnsSharedCounter() bool {
+	return s.recorder.Debit == journal.SharedDebit && s.returnsCounter()
+}
+
+func (s *Step) returnsCounter() bool {
+	if !s.Request.Query || s.Reading.Method != read.Guard || len(s.Statement.Returned) == 0 || len(s.Targets) == 0 {
+		return false
+	}
+	t := s.Targets[0].Table
+	return len(t.Counters) > 0 && slices.ContainsFunc(s.Statement.Returned, func(name string) bool {
+		c, _ := t.Column(name)
+		return name == "*" || c.Generated || counter.IsCounter(t, c.Name)
+	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -94,7 +95,7 @@ func (s *Step) LockReads(ctx context.Context, selections []*Selection, lookAhead
 	}
 	writeReadsCounters := plan.Writes(s.Statement) && len(s.counterTables(selections)) > 0
 	if writeReadsCounters && s.Session.Source.CommittedReads && s.Locks.CoordinatorShares(ctx) {
-		return session.Result{}, s.awaitRowsOfWrite(ctx, selections)
+		return session.Result{}, nil // Even a shared lock would deadlock two transactions that each copy a row and then change it.
 	}
 	if err := s.ChooseSharing(ctx, selections); err != nil {
 		return session.Result{}, err
@@ -104,7 +105,7 @@ func (s *Step) LockReads(ctx context.Context, selections []*Selection, lookAhead
 	locks := s.newReadLocks()
 	// With Reread, the query takes no database locks. With LockIfFound, it takes
 	// none if it finds no rows.
-	if s.ReadMode == Reread {
+	if s.Reading.Rows == read.Reread {
 		return s.reread(ctx, locks, lookAhead)
 	}
 	clause, locksAll := s.readClause(selections)
@@ -114,7 +115,7 @@ func (s *Step) LockReads(ctx context.Context, selections []*Selection, lookAhead
 			return session.Result{}, err
 		}
 	}
-	if s.ReadMode == LockIfFound {
+	if s.Reading.Rows == read.LockIfFound {
 		result, missed, err := s.runIfMissing(ctx)
 		if err != nil {
 			return result, err
@@ -185,7 +186,7 @@ func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error)
 
 // planSelection plans one SELECT of the statement. It returns nil for a SELECT of temporary tables.
 func (s *Step) planSelection(ctx context.Context, sel sqlparse.Select) (*Selection, error) {
-	step := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
+	step := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, Facts: s.Facts, Reading: s.Reading})
 	step.Statement = sel.Keys
 	if err := step.MakePlan(ctx); err != nil {
 		return nil, err
@@ -265,14 +266,14 @@ func (sel *Selection) Repeatable() bool {
 
 // readsViewsUnlocked reports whether Find takes the keys of a view's rows from the view alone.
 func (sel *Selection) readsViewsUnlocked() bool {
-	return sel.Session.Source.ChoosesProtection()
+	return sel.Facts.Need != read.Locked
 }
 
 // peek sets sel.Rows by a read that takes no locks.
 func (sel *Selection) peek(ctx context.Context, lookAhead LookAhead) error {
-	read := func(query dialect.Statement) ([][]any, error) { return sel.Session.ReadUnlocked(ctx, query) }
+	unlocked := func(query dialect.Statement) ([][]any, error) { return sel.Session.ReadUnlocked(ctx, query) }
 	return lookAhead(ctx, sel.Step, sel.Targets[:1], func() (int, error) {
-		err := sel.Find(ctx, read)
+		err := sel.Find(ctx, unlocked)
 		return len(sel.Rows[0].Rows), err
 	})
 }
@@ -330,6 +331,12 @@ func (s *Step) runRead(ctx context.Context, selections []*Selection, clause stri
 	return out.Result, nil
 }
 
+// SelectsValues reports whether LockReads selects hidden copies of the values that a query returns. Global locks do not stop a
+// writer outside of global transactions, so only these values show that a later save would lose its update.
+func (s *Step) SelectsValues() bool {
+	return s.Session.Source.CommittedReads && !s.Reading.KeysOnly && s.Statement.Reads.Lock == "" && !plan.Writes(s.Statement)
+}
+
 // runMainQuery runs the application's query with the locking clause, and sets the Rows of the inline selection, if
 // there is one. Without an inline selection, it does nothing for a statement that writes.
 func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause string) (out outcome, err error) {
@@ -338,7 +345,7 @@ func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause
 		locking := *inline.keysStatement()
 		locking.Tail += clause
 		inline.Statement = &locking
-		if s.WantsValues {
+		if s.SelectsValues() {
 			return s.runReturningValues(ctx, inline)
 		}
 		out, inline.Rows, err = runReturningKeys(ctx, inline.Step)
@@ -359,9 +366,9 @@ func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause
 	return s.send(ctx, session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer})
 }
 
-// Find selects the primary keys of the rows that the SELECT reads, and stores them in sel.Rows. It calls read to run
+// Find selects the primary keys of the rows that the SELECT reads, and stores them in sel.Rows. It calls run for
 // one query per target.
-func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([][]any, error)) error {
+func (sel *Selection) Find(ctx context.Context, run func(dialect.Statement) ([][]any, error)) error {
 	sel.Rows = make([]image.Image, len(sel.Targets))
 	for i, t := range sel.Targets {
 		columns := rowread.KeyColumns(t.Named())
@@ -371,7 +378,7 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 			query = sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxReadRows+1)).Statement
 		}
 
-		values, err := read(query)
+		values, err := run(query)
 		if err != nil {
 			return err
 		}

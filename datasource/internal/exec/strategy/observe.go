@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
-	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -25,23 +25,31 @@ import (
 // Inline selection is the one whose rows the query returns. Counts means that a
 // SELECT only counts its rows.
 
-// A SELECT is not checked if it reads more rows than these limits. MaxListedRows applies to rows that the query
-// returns. maxMatchedRows applies to rows that only feed an aggregate or a subquery.
+// The rows of a SELECT stay unlisted beyond these limits. maxListedRows applies to rows that the query returns, and
+// maxMatchedRows to rows that only feed an aggregate or a subquery. With repeatable reads, maxWatchedRows replaces both.
 const (
-	MaxListedRows  = 500
+	maxListedRows  = 500
 	maxMatchedRows = 100
+	maxWatchedRows = 50_000
 )
 
-// ErrManyRows means that a query reads too many rows to be checked.
-var ErrManyRows = sqlparse.Refuse(
-	fmt.Sprintf("a query that returns more than %d rows, or has more than %d in an aggregate or subquery", MaxListedRows, maxMatchedRows), "read them in pages")
+// MaxRows returns the number of rows that Observe lists for the SELECT.
+func (sel *Selection) MaxRows() int {
+	switch {
+	case sel.Facts.Need == read.Repeatable:
+		return maxWatchedRows
+	case sel.Inline:
+		return maxListedRows
+	}
+	return maxMatchedRows
+}
 
 // Observation holds the result of one run of a query, and the table rows that the query read to produce it.
 type Observation struct {
 	Result session.Result
 	Tables []TableRows
-	// Partial is true if Tables omits a SELECT because it read too many rows.
-	Partial bool
+	// Partial is true if Tables omits a SELECT because it read too many rows. Long is true if that is the inline one.
+	Partial, Long bool
 	// avoidsLarge is true if large values that the query does not return stay in the database; see hiddenColumns.
 	avoidsLarge bool
 }
@@ -54,8 +62,7 @@ type TableRows struct {
 	// this order.
 	Columns []schema.Column
 	Rows    []image.Row
-	// KeysOnly is true if only the keys of the rows are meaningful. Either the values were read after the query and may
-	// be newer, or the query only counts the rows.
+	// KeysOnly is true if only the keys of the rows are meaningful, because the values were read after the query.
 	KeysOnly bool
 }
 
@@ -64,38 +71,38 @@ type TableRows struct {
 // separate queries.
 //
 // If expectMany is true, the query first runs without the hidden columns. That avoids their cost for a result that is
-// too long to be checked.
+// too long to be listed.
 //
 // If the observation has no Tables, a long Result may have a Tail. The caller must then pass it on, or close it.
 func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany bool) (Observation, error) {
-	o := Observation{avoidsLarge: s.tracksReads}
+	takesLocks := s.Reading.Rows == read.LockAndCompare
+	o := Observation{avoidsLarge: !takesLocks}
 	var inline *Selection     // the SELECT whose rows the query returns
-	var separate []*Selection // the SELECTs whose rows are read after the query
+	var separate []*Selection // the SELECTs whose rows are read again after the query
 	for _, sel := range selections {
-		switch {
-		case sel.Inline:
+		if sel.Inline {
 			inline = sel
-		case sel.Counts:
-			separate = append(separate, sel)
-		default:
-			// Read these rows before the query runs, so that the coordinator never remembers a newer value than the
-			// query used.
-			withinLimit, err := o.addMatching(ctx, sel, false /* keysOnly */)
-			if err != nil {
-				return o, err
-			}
-			if withinLimit {
+			continue
+		}
+		// A count of a range gives the application no value to save.
+		if sel.Counts && s.Facts.Need != read.Repeatable && len(sel.Names(sel.Targets[0])) == 0 {
+			if takesLocks {
 				separate = append(separate, sel)
 			}
+			continue
+		}
+		// Read these rows before the query runs, so that the coordinator never remembers a newer value than the query used.
+		withinLimit, err := o.addMatching(ctx, sel, false /* keysOnly */)
+		if err != nil {
+			return o, err
+		}
+		if withinLimit && takesLocks {
+			separate = append(separate, sel)
 		}
 	}
-	if o.Partial && inline == nil && len(separate) == 0 {
-		return o, ErrManyRows
-	}
 
-	if inline != nil && len(separate) == 0 && s.mayStream() {
-		s.streamAfter = MaxListedRows + 1
-		inline.streamAfter = s.streamAfter
+	if len(o.Tables)+len(separate) == 0 {
+		s.allowStreaming(inline)
 	}
 	if inline == nil || expectMany {
 		out, err := s.run(ctx)
@@ -109,7 +116,9 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 			return o, err
 		}
 	}
-	s.Session.NoteFoundRows(len(o.Result.Extra))
+	if err := s.Session.NoteFoundRows(ctx, o.Result, s.Statement.Reads.CalculatesFoundRows); err != nil {
+		return o, err
+	}
 	for _, sel := range separate { // Read the rows again, to catch any that started to match just before the query.
 		if _, err := o.addMatching(ctx, sel, true /* keysOnly */); err != nil {
 			return o, err
@@ -118,41 +127,29 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 	return o, nil
 }
 
-// mayStream reports whether the application can read the query's rows from the connection.
-func (s *Step) mayStream() bool {
-	// In SQLite, an open result can block the writes that the application makes on other connections while it iterates.
-	blocksWriters := !s.caps.RowLocks && s.State.Bare()
-	return s.fetch == session.Stream && s.Request.Query && !blocksWriters && !s.Session.HasUsedSpare()
-}
-
-// WithoutRows returns a new Step for the same query, with an added condition that excludes the rows with the given
-// primary keys. It supports only single-table queries on MySQL.
-func (s *Step) WithoutRows(table *schema.Table, keys [][]any) (*Step, error) {
-	condition, args := s.dialect.WhereKeys("", table, keys)
-	mode := s.Session.QuoteMode()
-	text, position, err := sqlparse.AddCondition(s.dialect.ID(), mode, s.Statement.Reads.PlainText, "NOT ("+condition+")")
-	if err != nil {
-		return nil, err
+// allowStreaming lets the application read the rows of a long result from the connection, if it can. inline may be nil.
+func (s *Step) allowStreaming(inline *Selection) {
+	switch {
+	case s.fetch != session.Stream || !s.Request.Query || s.Reading.Place == read.Spare || s.Statement.Reads.CalculatesFoundRows:
+	case !s.caps.RowLocks && s.State.Bare():
+		// In SQLite, an open result can block the writes that the application makes on other connections while it iterates.
+		if !s.ListsRows() {
+			s.streamAfter = maxReadRows
+		}
+	case inline == nil:
+		s.streamAfter = maxListedRows + 1
+	default:
+		s.streamAfter = inline.MaxRows() + 1
+		inline.streamAfter = s.streamAfter
 	}
-	st := *s.Statement
-	st.Reads, err = sqlparse.ReadsOf(s.dialect.ID(), mode, text, st.Kind)
-	if err != nil {
-		return nil, err
-	}
-	st.Reads.Summary = s.Statement.Reads.Summary
-	args = slices.Concat(s.Args[:position], args, s.Args[position:])
-	request := session.Request{SQL: text, Args: args, Query: s.Request.Query, Parsed: &st}
-	return NewStep(s.Env, Call{Request: request, Args: args, Fetch: s.fetch, LocksReads: true, TracksReads: s.tracksReads}), nil
 }
-
-// IsLong reports whether the query has returned too many rows to be checked.
-func (o *Observation) IsLong() bool { return len(o.Result.Extra) > MaxListedRows }
 
 // addReturned runs the query with hidden columns, and adds the returned rows to the observation. It skips the run if an
 // earlier run without these columns has already returned too many rows.
 func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 	tables, names := o.hiddenColumns(sel, false /* keysOnly */)
-	if !o.IsLong() {
+	if len(o.Result.Extra) <= sel.MaxRows() {
+		sel.skipsOrigin = sel.Session.IsRewriting()
 		sel.Statement = sel.PlainKeys // the form of the SELECT that has no added locking clauses
 		out, err := runReturningColumns(ctx, sel.Step, names)
 		if err != nil {
@@ -160,8 +157,8 @@ func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 		}
 		o.Result = out.Result
 	}
-	if o.IsLong() {
-		o.Partial = true
+	if len(o.Result.Extra) > sel.MaxRows() {
+		o.Partial, o.Long = true, true
 		return nil
 	}
 	return o.decode(tables, o.Result.Extra)
@@ -187,14 +184,14 @@ func (s *Step) runReturningValues(ctx context.Context, sel *Selection) (outcome,
 		}
 	}
 	s.Values = nil
-	if !o.IsLong() {
+	if len(out.Extra) <= maxListedRows {
 		s.Values = o.Tables
 	}
 	return out, nil
 }
 
 // addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and adds them to the
-// observation. If there are more than maxMatchedRows, it adds nothing and returns false.
+// observation. If there are more than MaxRows, it adds nothing and returns false.
 func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (withinLimit bool, _ error) {
 	tables, names := o.hiddenColumns(sel, keysOnly)
 	lists := make([]string, len(tables))
@@ -203,13 +200,13 @@ func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly 
 		lists[i] = sel.dialect.SelectList(t.Statement.Qualifier(), names[i])
 	}
 	text := sel.PlainKeys.Head + strings.Join(lists, ", ") + sel.PlainKeys.Tail
-	query := sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxMatchedRows+1)).Statement
+	query := sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", sel.MaxRows()+1)).Statement
 	values, err := sel.Session.Query(ctx, query.SQL, query.Args...)
 	if err != nil {
 		return false, err
 	}
-	if len(values) > maxMatchedRows {
-		o.Partial = o.Partial || !sel.Counts
+	if len(values) > sel.MaxRows() {
+		o.Partial = true
 		return false, nil
 	}
 	return true, o.decode(tables, values)
@@ -260,28 +257,11 @@ func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (table
 	return tables, names
 }
 
-// Counter returns the name of a counter among t.Columns, or "".
-func (t TableRows) Counter() string {
-	for _, c := range t.Columns {
-		if counter.IsCounter(t.Table, c.Name) {
-			return c.Name
-		}
-	}
-	return ""
-}
-
-// ComputedColumn returns the name of a view column that the query uses and that is an expression rather than a table
-// column. It returns "" if there is none.
-func (t TableRows) ComputedColumn() string {
-	if t.View == nil {
-		return ""
-	}
-	for _, c := range t.Selection.Relations[0].View.Columns {
-		if c.Of == "" && t.Selection.Request.Parsed.Reads.MayRead(t.Statement.Qualifier(), c.Name) {
-			return c.Name
-		}
-	}
-	return ""
+// HasComputedColumn reports whether the query uses a column of a view that is an expression rather than a table's column.
+func (t TableRows) HasComputedColumn() bool {
+	return t.View != nil && slices.ContainsFunc(t.Selection.Relations[0].View.Columns, func(c sqlparse.ViewColumn) bool {
+		return c.Of == "" && t.Selection.Request.Parsed.Reads.MayRead(t.Statement.Qualifier(), c.Name)
+	})
 }
 
 // nameInView returns the name under which a view exposes a column of its table, or "" if it does not expose the column.

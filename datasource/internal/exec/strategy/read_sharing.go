@@ -2,14 +2,11 @@ package strategy
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
-	"github.com/qiao-tx/qiao/datasource/internal/dialect"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -19,19 +16,8 @@ import (
 // debit such a row at once, under a shared lock. An exclusive read lock would make them run one at a time, and two
 // transactions that each debit the row and then read it would deadlock.
 
-var errOnlyAwaited = errors.New("it is a write that reads a table with counters, so it waits for undecided changes " +
-	"other than debits, but does not lock the rows that it reads")
-
-// ErrReadsCounters is the error of LockReads under Step.AvoidsCounters. It asks for another attempt.
-var ErrReadsCounters = fmt.Errorf("the query reads a table with counters: %w", retry.ReadAgain)
-
 // HasSharedCounters reports whether the table has counters whose debits may share a row.
 func HasSharedCounters(t *schema.Table) bool { return len(t.Counters) > 0 && t.Unshared == "" }
-
-// PendingDebits returns the reason why a query of a counter is not fully checked.
-func PendingDebits(t *schema.Table, column string) error {
-	return fmt.Errorf("the counter %s.%s includes the pending debits of other transactions", t.Name, column)
-}
 
 // ChooseSharing selects the tables whose rows the query locks in shared mode, as a debit does. That lock protects all
 // columns except the counters. So a query that uses a counter locks exclusively, unless its transaction already shares
@@ -44,15 +30,14 @@ func (s *Step) ChooseSharing(ctx context.Context, selections []*Selection) error
 	if s.Statement.Reads.CountsAllRows() {
 		return sqlparse.Refuse("a count of all rows of table "+tables[0].Name+", whose locks would stop every debit", "narrow its WHERE")
 	}
-	if s.AvoidsCounters {
-		return ErrReadsCounters
+	if s.Reading.AvoidsCounters {
+		return read.Counters
 	}
 	if !s.Locks.CoordinatorShares(ctx) {
 		return nil
 	}
 	for _, table := range tables {
-		used := usedCounter(selections, table)
-		if used != "" || s.Locks.SharingSuspended() {
+		if UsesCounter(selections, table) || s.Locks.SharingSuspended() {
 			shares, err := s.alreadyShares(ctx, table)
 			if err != nil {
 				return err
@@ -60,9 +45,6 @@ func (s *Step) ChooseSharing(ctx context.Context, selections []*Selection) error
 			if !shares {
 				continue
 			}
-		}
-		if used != "" {
-			s.ReadGap = PendingDebits(table, used)
 		}
 		s.sharedTables = append(s.sharedTables, table)
 		s.Locks.NoteSharedRead(table)
@@ -73,10 +55,18 @@ func (s *Step) ChooseSharing(ctx context.Context, selections []*Selection) error
 // ReadsShared reports whether ChooseSharing has selected the table.
 func (s *Step) ReadsShared(t *schema.Table) bool { return slices.Contains(s.sharedTables, t) }
 
+// Exposure returns read.Exposed if the selections use a counter that debits may change in spite of the query's locks.
+func (s *Step) Exposure(selections []*Selection) read.Exposure {
+	if slices.ContainsFunc(s.sharedTables, func(t *schema.Table) bool { return UsesCounter(selections, t) }) {
+		return read.Exposed
+	}
+	return read.Protected
+}
+
 // counterTables returns the tables with shared counters that the selections read. It returns none if the application
 // itself has asked for locks.
 func (s *Step) counterTables(selections []*Selection) (tables []*schema.Table) {
-	if !s.Session.Source.ChoosesProtection() || s.Statement.Reads.Lock != "" {
+	if s.Facts.Need == read.Locked || s.Statement.Reads.Lock != "" {
 		return nil
 	}
 	for _, sel := range selections {
@@ -89,23 +79,18 @@ func (s *Step) counterTables(selections []*Selection) (tables []*schema.Table) {
 	return tables
 }
 
-// usedCounter returns the name of a counter of the table that the selections may use, or "".
-func usedCounter(selections []*Selection, table *schema.Table) string {
+// UsesCounter reports whether the selections may use a counter of the table.
+func UsesCounter(selections []*Selection, table *schema.Table) bool {
+	isCounter := func(c schema.Column) bool { return counter.IsCounter(table, c.Name) }
 	for _, sel := range selections {
 		tables, _ := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
 		for _, t := range tables {
-			if t.Table != table {
-				continue
-			}
-			if name := t.Counter(); name != "" {
-				return name
-			}
-			if t.ComputedColumn() != "" { // The view may compute it from any counter.
-				return table.Counters[0]
+			if t.Table == table && (slices.ContainsFunc(t.Columns, isCounter) || t.HasComputedColumn()) {
+				return true
 			}
 		}
 	}
-	return ""
+	return false
 }
 
 // alreadyShares reports whether the global transaction may have debited rows of the table, or has read some in shared
@@ -121,28 +106,6 @@ func (s *Step) alreadyShares(ctx context.Context, table *schema.Table) (bool, er
 	}
 	debits, known, err := s.earlierDebits(ctx, table)
 	return !known || len(debits) > 0, err
-}
-
-// awaitRowsOfWrite waits for the undecided changes of the rows that a write's queries read, apart from debits. It takes
-// no lock. Even a shared lock would deadlock two transactions that each copy a row and then change it.
-func (s *Step) awaitRowsOfWrite(ctx context.Context, selections []*Selection) error {
-	s.sharedTables = s.counterTables(selections)
-	s.ReadGap = errOnlyAwaited
-	locks := s.newReadLocks()
-	read := func(query dialect.Statement) ([][]any, error) { return s.Session.ReadUnlocked(ctx, query) }
-	for _, sel := range selections {
-		sel.Unlocked = true
-		if err := sel.Find(ctx, read); err != nil {
-			return err
-		}
-		if err := sel.addTo(locks); err != nil {
-			return err
-		}
-		if err := locks.Add(sel.Targets[0].Table, sel.KnownRows()); err != nil {
-			return err
-		}
-	}
-	return s.Locks.AwaitDecided(ctx, locks.keys(), !s.caps.RowLocks /* keepsLocks */)
 }
 
 // readLocks collects the global locks of a query's rows.

@@ -85,7 +85,7 @@ func (s *Step) lookupView(ctx context.Context, name plan.Name) (*sqlparse.View, 
 
 	// A query that must lock its rows cannot see, or lock, the rows behind a view's
 	// subqueries.
-	if s.LocksReads && !plan.Writes(s.Statement) {
+	if s.ListsRows() && !plan.Writes(s.Statement) {
 		reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read)
 		mayHaveSubqueries := err != nil || len(reads.Selects) > 1
 		if mayHaveSubqueries {

@@ -23,23 +23,7 @@ import (
 // fallback. A Selection is one SELECT of the query, and its Rows are the
 // keys that it has found.
 
-// ReadMode selects which database locks a query takes while LockReads acquires its
-// global locks. The fallback uses as few database locks as possible. The program does
-// not expect them, and might block on them from another of its own connections.
-type ReadMode uint8
-
-const (
-	// LockRows runs the query with a locking clause.
-	LockRows ReadMode = iota
-	// LockIfFound uses the locking clause only if the query finds rows. For a missing row InnoDB would lock the gap,
-	// and two transactions that then insert into that gap would deadlock.
-	LockIfFound
-	// Reread takes no database locks. It repeats the query until it finds only rows whose global locks were held before
-	// the run began. Each run must see current rows rather than a snapshot.
-	Reread
-)
-
-// CannotLock reports whether a statement may still run without read locks after LockReads has failed with err. It also
+// CannotLock reports whether a statement may still run in another way after its hidden columns or locks have failed with err. It also
 // returns true for errors of the statement itself, which simply occur again in that run. It returns false for transient
 // errors such as deadlocks, timeouts and lock conflicts.
 func CannotLock(d dialect.Dialect, err error) bool {

@@ -246,7 +246,7 @@ func runReturningColumns(ctx context.Context, s *Step, columns [][]schema.Column
 	first := s.Targets[0]
 	// The origin of the rows is checked only on PostgreSQL, and only for a single
 	// table that is not a view.
-	if !s.caps.ReturnsImages || s.Statement.Joined != nil || first.View != nil {
+	if !s.caps.ReturnsImages || s.Statement.Joined != nil || first.View != nil || s.skipsOrigin {
 		return s.send(ctx, s.withExtraColumns(strings.Join(lists, ", "), extraColumns))
 	}
 

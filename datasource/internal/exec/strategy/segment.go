@@ -66,7 +66,7 @@ func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
 	if err := s.MakePlan(ctx); err != nil {
 		return false, err
 	}
-	if !s.fitsSegments() {
+	if !s.fitsSegments() || s.returnsCounter() {
 		return false, nil
 	}
 	if len(s.Targets) > 0 && !g.prepared[s.Targets[0].Table] {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -34,11 +35,9 @@ func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 // adds the server's count of writes to Written, by which AT detects triggers that it
 // cannot see.
 func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
-	if s.LocksReads && s.Session.Source.ChoosesProtection() && !plan.Writes(s.Statement) {
-		// Limit the rows that a protected query buffers. For a larger result, the
-		// query falls back to running unprotected and streamed.
-		cmd.MaxRows = maxReadRows
-		cmd.StreamAfter = s.streamAfter
+	cmd.StreamAfter = s.streamAfter
+	if s.ListsRows() && s.Facts.Need != read.Locked && !plan.Writes(s.Statement) {
+		cmd.MaxRows = maxReadRows // The next attempt leaves the rows of a larger result unlisted.
 	}
 	var result session.Result
 	written, err := s.countWritesDuring(ctx, func() (err error) {

@@ -20,6 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -35,18 +36,9 @@ type Call struct {
 	Args []any
 	// Fetch selects how rows are fetched if the statement needs no protection.
 	Fetch session.Fetch
-	// LocksReads is true if the statement reads tables, and LockReads or CommittedReads protects these reads.
-	LocksReads bool
-	// TracksReads is true if the coordinator remembers the values that queries have read. It is set only under
-	// CommittedReads.
-	TracksReads bool
-	// MayRunTwice is true if the program could not notice a second run of the statement's queries. This field and the
-	// following ones are set only if the data source chooses the protection; see config.Source.ChoosesProtection.
-	MayRunTwice bool
-	// ChecksReads is true if this query relies on the coordinator's memory of reads instead of taking locks.
-	ChecksReads bool
-	// Plain is true for a SELECT without locking clauses or side effects.
-	Plain bool
+	// Facts describes the statement's reads, and Reading is the decision for this attempt.
+	Facts   read.Facts
+	Reading read.Decision
 }
 
 // Step holds the plan and the working state of one statement during one attempt to run it. The executor creates it with
@@ -54,8 +46,9 @@ type Call struct {
 type Step struct {
 	plan.Plan
 	Env
-	Request    session.Request
-	LocksReads bool
+	Request session.Request
+	Facts   read.Facts
+	Reading read.Decision
 	// Reader reads images. Its queries also carry the session's deferred BEGIN and schema checks.
 	Reader rowread.Reader
 	// Began is the time at which the statement started to run.
@@ -65,25 +58,19 @@ type Step struct {
 	Met image.Image
 	// Selections lists the statement's SELECTs. It is set by LockReads.
 	Selections []*Selection
-	// ReadMode selects which database locks the Selections take.
-	ReadMode ReadMode
 	// Unlocked is true if this Step belongs to a Selection that takes no locks in the database.
 	Unlocked bool
-	// AvoidsCounters makes LockReads return ErrReadsCounters instead of reading a table with counters.
-	AvoidsCounters bool
-	// WantsValues makes LockReads store the values of the returned rows in Values.
-	WantsValues bool
-	Values      []TableRows
-	// ReadGap is the reason why the locks of LockReads do not protect all values, or nil.
-	ReadGap error
+	// Values holds the values of the rows that LockReads has returned, if the coordinator should remember them.
+	Values []TableRows
 
 	fetch    session.Fetch
 	dialect  dialect.Dialect
 	caps     dialect.Capabilities
 	recorder journal.Recorder
-	// tracksReads is Call.TracksReads. streamAfter is the Command.StreamAfter of the application's query.
-	tracksReads bool
+	// streamAfter is the Command.StreamAfter of the application's query.
 	streamAfter int
+	// skipsOrigin is set if a subquery may stand for the table, which has no system columns.
+	skipsOrigin bool
 	// foundPerTarget holds the number of rows that the statement found in each target. It is set only if the recorded changes do
 	// not give these numbers.
 	foundPerTarget []int
@@ -121,16 +108,16 @@ func NewStep(env Env, call Call) *Step {
 			LocksOnly: scope.LocksOnly,
 			Callback:  scope.Callback(),
 		}},
-		Env:        env,
-		Request:    call.Request,
-		LocksReads: call.LocksReads,
-		Began:      time.Now(),
-		fetch:      call.Fetch,
-		dialect:    env.Session.Dialect,
-		caps:       env.Session.Caps,
-		recorder:   env.Journal.Recorder(scope.XID),
+		Env:      env,
+		Request:  call.Request,
+		Facts:    call.Facts,
+		Reading:  call.Reading,
+		Began:    time.Now(),
+		fetch:    call.Fetch,
+		dialect:  env.Session.Dialect,
+		caps:     env.Session.Caps,
+		recorder: env.Journal.Recorder(scope.XID),
 	}
-	s.tracksReads = call.TracksReads
 	s.recorder.Statement = call.Request.Parsed
 	s.recorder.Args = call.Args
 	s.recorder.Callback = s.Callback
@@ -150,6 +137,9 @@ func (s *Step) MakePlan(ctx context.Context) (err error) {
 	return err
 }
 
+// ListsRows reports whether AT selects the keys of the rows that the statement's queries read.
+func (s *Step) ListsRows() bool { return s.Reading.Rows != read.Unlisted }
+
 // ChangesRows reports whether the statement writes rows that AT must protect.
 func (s *Step) ChangesRows() bool { return s.Strategy != plan.Direct && plan.Writes(s.Statement) }
 
@@ -161,6 +151,12 @@ func (s *Step) TouchesRows() bool {
 	st := s.Statement
 	plainInsert := st.Kind == sqlparse.Insert && st.Conflict == 0 && st.Wrapped == nil
 	return !plainInsert
+}
+
+// MayCollide reports whether an INSERT of an explicit transaction may write a unique value that another transaction has given up.
+func (s *Step) MayCollide() bool {
+	t := s.Targets[0]
+	return !s.State.Implicit() && (len(t.Table.Unique) > 1 || len(s.Names(t)) > 0)
 }
 
 // Cascades reports whether foreign keys may change other rows along with the statement's.
@@ -243,6 +239,9 @@ func runStrategy(ctx context.Context, s *Step) (session.Result, error) {
 
 // direct implements plan.Direct. It runs the statement unchanged, and records nothing.
 func direct(ctx context.Context, s *Step) (session.Result, error) {
+	if s.Reading.Method == read.Guard { // The guard needs the connection afterwards.
+		return s.Session.Run(ctx, s.Request.Command(session.Buffer))
+	}
 	return s.Session.Run(ctx, s.Request.Command(s.fetch))
 }
 

@@ -80,9 +80,6 @@ func (d *deployment) dirtyValues() int {
 	d.ledger.mu.Lock()
 	defer d.ledger.mu.Unlock()
 	count := d.ledger.oddStocks
-	if d.config.Counters != "" {
-		count = 0 // A query may return a counter with its undecided debits.
-	}
 	for _, number := range d.ledger.rolledBack {
 		count += d.ledger.readsOf[number]
 	}
