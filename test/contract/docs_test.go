@@ -65,7 +65,7 @@ func TestTheJavaManualNamesEveryGapOfJava(t *testing.T) {
 
 // sectionsWithoutScenarios lists the sections that promise nothing to a service with the default settings.
 var sectionsWithoutScenarios = []string{
-	"guarantees.md#where-the-guarantees-hold", "reads.md#what-you-can-rely-on", "reads.md#what-is-not-guaranteed", "reads.md#cost",
+	"guarantees.md#where-the-guarantees-hold",
 	// The SDK's own tests turn safeguards off.
 	"guarantees.md#safeguards",
 }

@@ -17,40 +17,7 @@
   fails: [read-outside]
   failure: returned 70
 
-- case: a search for rows that an open transaction has deleted, unless it gives their key
-  reason: Global locks name keys, so the coordinator cannot tell that a missing row would match the condition.
-  where: [{}]
-  fails: [dirty-read-of-deleted-match]
-  failure: returned 200
-
-- case: "`UNION`"
-  reason: Qiao cannot identify the rows of the result.
-  where: [{}]
-  fails: [dirty-read-of-union]
-  failure: returned 70
-
 # Coordinators
-
-- case: lists of over 500 rows and aggregates of over 100, with Qiao's server, with a counter or in a read-only snapshot
-  reason: The check is skipped because of its cost.
-  where:
-    - {callee: [Go], coordinator: [log-1, log-3, SQL, Redis]}
-    - {style: [counter]}
-    - {callee: [Go], style: [read-only], database: [MariaDB, MySQL, SQLite]}
-  fails: [dirty-read-of-large-*]
-  failure: returned [15]0070
-
-- case: with Qiao's server, the value of a counter
-  reason: Debits share their row, and a query does not wait for them.
-  where: [{style: [counter], coordinator: [log-1, log-3, SQL, Redis]}]
-  fails: [dirty-read-of-debit]
-  failure: returned 70
-
-- case: a correct save after a crash of the leader or the active node, which is refused
-  reason: The reads are only in that node's memory, which it hands over only when it stops as planned.
-  where: [{callee: [Go], coordinator: [log-1, log-3, SQL, Redis], event: [kill]}]
-  fails: [save-after-event]
-  failure: lost the reads
 
 - case: with Seata's server, a plain query, which is correct but locks its rows
   reason: That server does not remember reads, so every query locks its rows.
@@ -127,20 +94,6 @@
   where: [{caller: [Go], coordinator: [Seata]}, {caller: [Go], callee: [Java]}]
   fails: [repeatable-*]
   failure: ^refused.*repeatable reads cannot be validated
-
-# Databases
-
-- case: views on SQLite
-  reason: Qiao identifies the rows of updatable views only, and SQLite has none.
-  where: [{database: [SQLite]}]
-  fails: [dirty-read-of-view]
-  failure: returned 70
-
-- case: a later query of a local transaction on SQLite, which fails instead of waiting for a rollback
-  reason: Its transaction holds the file's write lock, or has a snapshot with the rolled-back value.
-  where: [{database: [SQLite], style: [local]}, {database: [SQLite], style: [read-only]}]
-  fails: [dirty-read-from-snapshot]
-  failure: ^refused.*global lock conflict
 
 # Transports
 

@@ -10,13 +10,13 @@ import (
 
 // indirectSaves has the lost updates in which the query does not simply return the column that the write replaces.
 var indirectSaves = []scenario{
-	{name: "stale-save-of-json-member", states: checkedWrites, run: saveOfAJSONMemberLosesNoSale},
-	{name: "stale-save-of-generated-column", states: checkedWrites, run: saveOfAGeneratedValueLosesNoSale},
+	{name: "stale-save-of-json-member", states: noLostUpdate, run: saveOfAJSONMemberLosesNoSale},
+	{name: "stale-save-of-generated-column", states: noLostUpdate, run: saveOfAGeneratedValueLosesNoSale},
 	{name: "stale-save-after-inner-transaction", states: lockFailures, only: goCaller, run: saveLosesNoInnerTransaction(0)},
 	{name: "stale-save-across-processes-after-inner-transaction", states: lockFailures, only: goCaller, run: saveLosesNoInnerTransaction(1)},
-	{name: "stale-redemption-by-time", states: checkedWrites, run: voucherIsRedeemedOnce(
+	{name: "stale-redemption-by-time", states: noLostUpdate, run: voucherIsRedeemedOnce(
 		"SELECT id, used_at FROM voucher WHERE id = ? AND used_at IS NULL", "UPDATE voucher SET used_at = CURRENT_TIMESTAMP WHERE id = ?")},
-	{name: "stale-redemption-after-count", states: checkedWrites, run: voucherIsRedeemedOnce(
+	{name: "stale-redemption-after-count", states: noLostUpdate, run: voucherIsRedeemedOnce(
 		"SELECT count(*) FROM voucher WHERE id = ? AND state = 'open'", "UPDATE voucher SET state = 'used' WHERE id = ?")},
 }
 

@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	isolation    = "guarantees.md#isolation"
-	lockPrice    = loadPrice + " FOR UPDATE"
-	lockFailures = "reads.md#when-a-transaction-fails"
+	isolation       = "guarantees.md#isolation"
+	lockPrice       = loadPrice + " FOR UPDATE"
+	lockedDecisions = "reads.md#decisions-that-need-a-lock"
+	lockFailures    = "reads.md#when-a-transaction-fails"
 )
 
 var withXA = pattern{"callee": {inGo}, "database": {mariaDB, mySQL, postgreSQL}}
@@ -25,8 +26,8 @@ var locks = guarantee{"Writers take turns", []scenario{
 	{name: "lock-wait-ends", states: lockFailures, run: waitForAnOpenTransactionEnds},
 	{name: "full-pool", states: isolation, only: pattern{"callee": {inGo}, "style": {limitedPool}}, run: waitersLeaveTheHolderAConnection},
 	{name: "locking-read", states: "reads.md#repeatable-reads", spansEvent: true, run: lockingReadStaysTrue},
-	{name: "locked-save", states: "reads.md#writes-that-are-not-checked", run: lockingReadProtectsALaterSave},
-	{name: "locked-audit", states: "reads.md#when-a-query-still-locks-its-rows", run: lockedAuditAddsUp},
+	{name: "locked-save", states: lockedDecisions, run: lockingReadProtectsALaterSave},
+	{name: "locked-audit", states: lockedDecisions, run: lockedAuditAddsUp},
 	{name: "xa-commit", states: isolation, only: withXA, spansEvent: true, run: xaHidesItsWrite(nil)},
 	{name: "xa-own-writes", states: isolation, only: withXA, run: xaFunctionSeesItsWrites},
 	{name: "xa-own-writes-in-handler", states: isolation, only: withXA, run: xaHandlerSeesItsWrites},

@@ -11,9 +11,6 @@ import (
 
 const (
 	committedValues = "reads.md#a-query-returns-only-committed-values"
-	absentRows      = "reads.md#rows-that-are-absent-from-a-result"
-	checkedInPart   = "reads.md#queries-that-are-checked-in-part"
-	notChecked      = "reads.md#queries-that-are-not-checked"
 
 	deleteProduct = "DELETE FROM product WHERE id = ?"
 	listPrices    = "SELECT price FROM product WHERE shelf = ?"
@@ -25,21 +22,21 @@ var reads = guarantee{"Queries return committed values", append(hermitageByDefau
 	rolledBackRead("dirty-read-by-key", committedValues, 1, cutPrice, loadPrice),
 	rolledBackRead("dirty-read-of-list", committedValues, 3, cutPrice, listPrices),
 	rolledBackRead("dirty-read-of-join", committedValues, 1, cutPrice, "SELECT b.price FROM product a JOIN product b ON b.code = a.id WHERE a.id = ?"),
-	rolledBackRead("dirty-read-of-debit", checkedInPart, 1, takeStock, loadStock),
-	rolledBackRead("dirty-read-of-count", checkedInPart, 3, cutPrice, countBargains),
-	rolledBackRead("dirty-read-of-sum", checkedInPart, 3, cutPrice, sumPrices),
-	rolledBackRead("dirty-read-of-view", checkedInPart, 1, cutPrice, "SELECT gross FROM offer WHERE id = ?"),
-	rolledBackRead("dirty-read-around-subquery", checkedInPart, 1, cutPrice,
+	rolledBackRead("dirty-read-of-debit", committedValues, 1, takeStock, loadStock),
+	rolledBackRead("dirty-read-of-count", committedValues, 3, cutPrice, countBargains),
+	rolledBackRead("dirty-read-of-sum", committedValues, 3, cutPrice, sumPrices),
+	rolledBackRead("dirty-read-of-view", committedValues, 1, cutPrice, "SELECT gross FROM offer WHERE id = ?"),
+	rolledBackRead("dirty-read-around-subquery", committedValues, 1, cutPrice,
 		"SELECT p.price FROM product p WHERE p.id = ? AND EXISTS (SELECT 1 FROM product o WHERE o.code = p.id)"),
-	rolledBackRead("dirty-read-of-deleted-key", absentRows, 1, deleteProduct, loadPrice),
-	rolledBackRead("dirty-read-of-deleted-unique-value", absentRows, 1, deleteProduct, "SELECT price FROM product WHERE code = ?"),
-	rolledBackRead("dirty-read-of-deleted-match", absentRows, 3, deleteProduct, listPrices),
-	rolledBackRead("dirty-read-of-large-sum", notChecked, 101, cutPrice, sumPrices),
-	rolledBackRead("dirty-read-of-large-list", notChecked, 501, cutPrice, listPrices),
-	rolledBackRead("dirty-read-of-union", notChecked, 1, cutPrice, loadPrice+" UNION SELECT 0"),
+	rolledBackRead("dirty-read-of-deleted-key", committedValues, 1, deleteProduct, loadPrice),
+	rolledBackRead("dirty-read-of-deleted-unique-value", committedValues, 1, deleteProduct, "SELECT price FROM product WHERE code = ?"),
+	rolledBackRead("dirty-read-of-deleted-match", committedValues, 3, deleteProduct, listPrices),
+	rolledBackRead("dirty-read-of-large-sum", committedValues, 101, cutPrice, sumPrices),
+	rolledBackRead("dirty-read-of-large-list", committedValues, 501, cutPrice, listPrices),
+	rolledBackRead("dirty-read-of-union", committedValues, 1, cutPrice, loadPrice+" UNION SELECT 0"),
 	{name: "dirty-read-of-replaced-value", states: committedValues, spansEvent: true, run: replacedValueStaysUnseen},
 	{name: "dirty-read-of-new-table", states: committedValues, spansEvent: true, run: firstQueryOfATableIsProtected},
-	{name: "dirty-read-from-snapshot", states: "reads.md#snapshots", run: snapshotHidesARolledBackValue},
+	{name: "dirty-read-from-snapshot", states: committedValues, run: snapshotHidesARolledBackValue},
 	{name: "dirty-read-in-a-cycle", states: lockFailures, run: cycleOfReadersEnds},
 	{name: "half-a-transfer", states: isolation, spansEvent: true, run: sumSeesAllOfATransferOrNothing},
 	{name: "own-write", states: committedValues, spansEvent: true, run: transactionReadsItsOwnWrite},
@@ -47,7 +44,7 @@ var reads = guarantee{"Queries return committed values", append(hermitageByDefau
 	{name: "read-outside", states: isolation, run: queryOutsideSeesCommittedValues},
 	{name: "allow-dirty", states: "reads.md#read-without-protection", only: goCallee, run: allowDirtyDoesNotWait},
 	{name: "shop-audits", states: isolation, run: checkAudits},
-	{name: "locked-limit", states: "reads.md#enforce-a-limit", run: lockedParentKeepsALimit},
+	{name: "locked-limit", states: lockedDecisions, run: lockedParentKeepsALimit},
 }...)}
 
 // startReader runs a query about the product in a new transaction, which commits as soon as the query has returned.
