@@ -324,6 +324,28 @@ func (e Expression) TestsForNull() bool {
 	return isColumn
 }
 
+// SemiJoin parses a condition that holds only if a subquery has a row: "EXISTS (query)", "column IN (query)" or
+// "column = (query)". column is zero for the first, and query is nil for any other expression.
+func (e Expression) SemiJoin() (column Term, query *Compound) {
+	if e.empty() {
+		return Term{}, nil
+	}
+	t, s := e.tree, e.tree.src
+	column, open := t.columnAt(e.from, e.span)
+	switch {
+	case s.word(e.from, "EXISTS"):
+		column, open = Term{}, e.from+1
+	case open > e.from && (s.word(open, "IN") || s.punct(open, '=')):
+		open++
+	default:
+		return Term{}, nil
+	}
+	if open >= e.to || !s.punct(open, '(') || t.next(open) != e.to || !t.beginsQuery(t.inside(open)) {
+		return Term{}, nil
+	}
+	return column, t.compound(t.inside(open))
+}
+
 // IsProposedValueOf reports whether the expression is the value that an upsert would have inserted into a column.
 func (e Expression) IsProposedValueOf(column string) bool {
 	if e.to-e.from == 4 && e.tree.src.word(e.from, "VALUES") && e.tree.src.punct(e.from+1, '(') {

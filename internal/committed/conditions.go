@@ -30,6 +30,8 @@ type condition struct {
 	integers *integerTest
 	// isNull is set if it is "column IS NULL", which ORMs add for soft deletes.
 	isNull bool
+	// hasWitness is set if addWitness has added conditions that stand in for this one.
+	hasWitness bool
 }
 
 // part is a piece of a condition: a column, or SQL that write appends.
@@ -70,8 +72,14 @@ func (p *Plan) appendExpression(c *condition, s *scope, e sqlparse.Expression) b
 	if e.Empty() || !e.IsSelfContained() || !p.callsAreRepeatable(e) {
 		return false
 	}
+	var constants []*sqlparse.FromItem
 	for _, term := range e.Terms() {
-		switch {
+		switch item := s.constantOf(term, c); {
+		case item != nil:
+			c.parts = append(c.parts, textPart(term.Text))
+			if !slices.Contains(constants, item) {
+				constants = append(constants, item)
+			}
 		case term.Column != "":
 			resolved, ok := s.resolve(term)
 			if !ok {
@@ -84,6 +92,9 @@ func (p *Plan) appendExpression(c *condition, s *scope, e sqlparse.Expression) b
 		default:
 			c.parts = append(c.parts, part{write: func(b *builder) { b.terms(term) }})
 		}
+	}
+	if constants != nil {
+		c.parts = existsIn(constants, c.parts)
 	}
 	return true
 }

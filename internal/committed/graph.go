@@ -124,6 +124,9 @@ type source struct {
 	columns map[string]column
 	// incomplete is set if the source has further columns, whose names or origins are unknown.
 	incomplete bool
+	// constant is set for an item that reads no table, such as a list of VALUES. group is then the one that it has joined.
+	constant *sqlparse.FromItem
+	group    *group
 }
 
 // column is a column of an occurrence.
@@ -248,7 +251,7 @@ func (p *Plan) addCompound(c *sqlparse.Compound, outer *scope, g *group) (*sourc
 			}
 		}
 	}
-	if len(c.Blocks) == 1 && !c.Blocks[0].Ranks {
+	if len(c.Blocks) == 1 && (!c.Blocks[0].Ranks || p.inWitness) && !alwaysHasRow(c.Blocks[0]) {
 		s, err := p.addBlock(c.Blocks[0], outer, g)
 		if err != nil {
 			return nil, err
@@ -263,6 +266,16 @@ func (p *Plan) addCompound(c *sqlparse.Compound, outer *scope, g *group) (*sourc
 	return &source{incomplete: true}, nil
 }
 
+func hasAggregates(b *sqlparse.QueryBlock) bool {
+	isComputed := func(item sqlparse.ListItem) bool { _, plain := item.Column(); return !plain && !item.Star }
+	return b.Combines && (len(b.GroupBy) > 0 || !b.Having.Empty() || slices.ContainsFunc(b.List, isComputed))
+}
+
+// alwaysHasRow reports whether a block may return a row although its tables have none, as SELECT count(*) and ROLLUP do.
+func alwaysHasRow(b *sqlparse.QueryBlock) bool {
+	return hasAggregates(b) && (len(b.GroupBy) == 0 || b.Ranks)
+}
+
 // resultOf maps the result columns of a block to the columns of its tables. A condition on such a column selects the same
 // rows before the block as after it.
 func resultOf(b *sqlparse.QueryBlock, s *scope) *source {
@@ -270,8 +283,7 @@ func resultOf(b *sqlparse.QueryBlock, s *scope) *source {
 	isGrouped := func(c column) bool {
 		return slices.ContainsFunc(b.GroupBy, func(e sqlparse.Expression) bool { grouped, ok := s.columnOf(e); return ok && grouped == c })
 	}
-	aggregates := b.Combines && (len(b.GroupBy) > 0 || !b.Having.Empty() ||
-		slices.ContainsFunc(b.List, func(item sqlparse.ListItem) bool { _, plain := item.Column(); return !plain && !item.Star }))
+	aggregates := hasAggregates(b)
 	add := func(name string, c column) {
 		if aggregates && !isGrouped(c) {
 			result.incomplete = true
@@ -326,8 +338,17 @@ func (p *Plan) addBlock(b *sqlparse.QueryBlock, outer *scope, g *group) (*scope,
 		return nil, err
 	}
 	p.addConditions(g, b, s, b.Where)
+	if p.inWitness {
+		return s, nil
+	}
+	conditions := slices.Clone(g.conditions[len(g.conditions)-len(b.Where):])
 	for _, sub := range b.Subqueries {
 		if _, err := p.addCompound(sub, s, &group{parent: g}); err != nil {
+			return nil, err
+		}
+	}
+	for i, c := range conditions {
+		if err := p.addWitness(c, b.Where[i], s); err != nil {
 			return nil, err
 		}
 	}
@@ -418,7 +439,7 @@ func (p *Plan) addJoin(b *sqlparse.QueryBlock, items []*sqlparse.FromItem, s *sc
 
 // addItem adds one item of a list of tables to the scope s and the group g.
 func (p *Plan) addItem(b *sqlparse.QueryBlock, item *sqlparse.FromItem, s *scope, g *group) (err error) {
-	src := &source{incomplete: true}
+	src, first := &source{incomplete: true}, len(p.occurrences)
 	common, commonScope, isCommon := s.commonTable(item)
 	switch {
 	case item.Joined != nil && item.Alias == "":
@@ -447,6 +468,9 @@ func (p *Plan) addItem(b *sqlparse.QueryBlock, item *sqlparse.FromItem, s *scope
 		src = &source{incomplete: true}
 	}
 	src.qualifier = item.Qualifier()
+	if len(p.occurrences) == first && p.isConstant(item, s) {
+		src.constant, src.group = item, g
+	}
 	s.sources = append(s.sources, src)
 	return nil
 }

@@ -87,6 +87,8 @@ type Plan struct {
 	// expanded counts the views and WITH queries so far, and followed holds the functions whose tables have been added.
 	expanded int
 	followed []sqlparse.Call
+	// inWitness is set while addWitness runs.
+	inWitness bool
 }
 
 // viewUse is one reference to a view.
@@ -110,6 +112,8 @@ const (
 	constrained
 	// guessed is like constrained, if the written values are unknown.
 	guessed
+	// witness is for a table of addWitness. Its changes only show which rows of other tables matter.
+	witness
 )
 
 // occurrence is one use of a table.
@@ -217,7 +221,17 @@ func (p *Plan) Columns(t *schema.Table) (used, unused []string) {
 
 // watches reports whether a change of the column may matter to o. Any change locks a row that o is about to lock.
 func (p *Plan) watches(o *occurrence, column string) bool {
-	return o.uses(column) || p.Ahead && o.role == locked
+	return o.uses(column) || p.willLock(o)
+}
+
+// willLock reports whether the statement is about to lock the rows of o that pass its conditions. It is false if a test cannot
+// evaluate them all, because every row of the table would then matter.
+func (p *Plan) willLock(o *occurrence) bool {
+	if !p.Ahead || o.role != locked {
+		return false
+	}
+	conditionsOf(o) // resolves them
+	return !slices.ContainsFunc(o.group.conditions, func(c *condition) bool { return !c.usable && !c.hasWitness })
 }
 
 // Returned returns the columns of a table, apart from its key, whose values may reach the application.

@@ -42,10 +42,11 @@ type override struct {
 	credits map[string]*big.Rat
 }
 
-// Overlay holds the changes of a query's local transaction, for a query that runs outside of it.
+// Overlay holds the changes of a query's local transaction, which no committed version may hide.
 type Overlay struct {
 	Changes Changes
-	// Matches is the result of their test.
+	// Outside is set if the query runs outside of that transaction. Matches is then the result of their test.
+	Outside bool
 	Matches Matches
 }
 
@@ -93,6 +94,9 @@ func OverridesOf(m Matches, changes Changes, takenBack []string, own Overlay) (O
 			}
 		}
 		for _, h := range table.rows {
+			if !own.Outside && !slices.ContainsFunc(h.others, func(c *Change) bool { return !c.Debit }) {
+				h.own = nil // The stored row has the change, and needs only its credits.
+			}
 			overrides[t] = append(overrides[t], h.committed())
 		}
 	}
@@ -367,6 +371,10 @@ func (r *replacement) valuesFor(columns []schema.Column, row image.Row) (values 
 	return values, true
 }
 
+// jsonBuilders lists the functions that embed a JSON value as it is, but quote a text.
+var jsonBuilders = strings.Fields(`json_object json_array json_objectagg json_arrayagg json_set json_insert json_replace
+	json_array_append json_array_insert`)
+
 // check returns an error if a subquery would not behave like the table.
 func (r *replacement) check() error {
 	t := r.Table
@@ -384,6 +392,9 @@ func (r *replacement) check() error {
 		}
 		if len(r.added) > 0 && hasColumn(r.columns, c.Name) && isEnumeration(r.Dialect, c) && r.mayOrder(c.Name) {
 			return cannotRewrite("the values of %s would sort as text", c.Name)
+		}
+		if len(r.added) > 0 && hasColumn(r.columns, c.Name) && r.Dialect == schema.MySQL && c.DatabaseType == "longtext" && slices.ContainsFunc(jsonBuilders, r.text.mentions) {
+			return cannotRewrite("%s may be MariaDB's JSON, which a UNION turns into plain text", c.Name)
 		}
 		if len(r.credited) > 0 && c.Generated && hasColumn(r.columns, c.Name) {
 			return cannotRewrite("the generated column %s may depend on a counter", c.Name)
@@ -486,11 +497,30 @@ func (r *replacement) write(b *builder) {
 	if len(r.added) > 0 {
 		b.text(" UNION ALL SELECT ")
 		b.columnList(r.columns)
-		b.text(" FROM ")
-		b.typedRows(r.Table, r.columns, r.added, 0)
-		b.text(" AS ", alias)
+		r.writeAddedRows(b)
 	}
 	b.text(") AS ", alias)
+}
+
+// writeAddedRows writes the FROM and WHERE of the committed versions.
+func (r *replacement) writeAddedRows(b *builder) {
+	b.text(" FROM ")
+	b.typedRows(r.Table, r.columns, r.added, 0)
+	b.text(" AS ", b.quote(r.item.Qualifier()), " WHERE ")
+	if r.Dialect == schema.PostgreSQL { // Fail if the table has just got row-level security, which these rows would bypass.
+		b.text("1 / CAST(NOT row_security_active(CAST(", strconv.FormatUint(uint64(r.Table.OID), 10), " AS oid)) AS int) = 1")
+	} else {
+		b.text("1 = 1")
+	}
+}
+
+// writeOwnCondition appends the block's WHERE clause to an earlier condition.
+func (r *replacement) writeOwnCondition(b *builder) {
+	if where := r.block.WhereClause; !where.Empty() {
+		b.text(" AND (")
+		b.expression(where)
+		b.text(")")
+	}
 }
 
 // writeColumn writes a column of the first arm, with the credits of its rows.
@@ -545,10 +575,8 @@ func (r *replacement) writeStoredRows(b *builder) {
 	if r.allColumns {
 		r.writeWidthCheck(b)
 	}
-	if where := r.block.WhereClause; r.filtersInside() && !where.Empty() {
-		b.text(" AND (")
-		b.expression(where)
-		b.text(")")
+	if r.filtersInside() {
+		r.writeOwnCondition(b)
 		return
 	}
 
@@ -588,8 +616,8 @@ func (r *replacement) writeWidthCheck(b *builder) {
 		}
 	}
 	noRow := "SELECT * FROM " + r.Table.Quoted(r.Dialect) + " WHERE 1 = 0"
-	if r.Dialect == schema.MySQL { // A UNION would need a temporary table.
-		b.text(" AND (", noRow, ") <=> (", strings.Join(nulls, ", "), ")")
+	if r.Dialect == schema.MySQL { // A UNION would need a temporary table. MySQL and MariaDB disagree on the comparison's value.
+		b.text(" AND COALESCE((", noRow, ") <=> (", strings.Join(nulls, ", "), "), 0) >= 0")
 	} else {
 		b.text(" AND EXISTS (", noRow, " UNION ALL SELECT ", strings.Join(nulls, ", "), ")")
 	}

@@ -137,23 +137,19 @@ func (r *replacement) correctedCount() []edit {
 
 	_, end := item.Offsets()
 	return []edit{{end, end, func(b *builder) {
-		countOf := func(sign string, rows, condition func()) {
+		countOf := func(sign string, from func(*builder)) {
 			b.text(sign, "(SELECT ")
 			b.expression(item.Expression)
-			b.text(" FROM ")
-			rows()
-			b.text(" AS ", b.quote(r.item.Qualifier()), " WHERE ")
-			condition()
-			if !block.WhereClause.Empty() {
-				b.text(" AND (")
-				b.expression(block.WhereClause)
-				b.text(")")
-			}
+			from(b)
+			r.writeOwnCondition(b)
 			b.text(")")
 		}
-		countOf(" - ", func() { b.text(r.Table.Quoted(r.Dialect)) }, func() { r.writeKeys(b, "") })
+		countOf(" - ", func(b *builder) {
+			b.text(" FROM ", r.Table.Quoted(r.Dialect), " AS ", b.quote(r.item.Qualifier()), " WHERE ")
+			r.writeKeys(b, "")
+		})
 		if len(r.added) > 0 {
-			countOf(" + ", func() { b.typedRows(r.Table, r.columns, r.added, 0) }, func() { b.text("1 = 1") })
+			countOf(" + ", r.writeAddedRows)
 		}
 		switch { // Keep the name of the column.
 		case item.Alias != "":
@@ -206,13 +202,8 @@ func (r *replacement) writePartials(b *builder, groups []schema.Column, partials
 	if len(r.added) > 0 {
 		b.text(" UNION ALL ")
 		arm(func() {
-			b.text(" FROM ")
-			b.typedRows(r.Table, r.columns, r.added, 0)
-			b.text(" AS ", alias)
-			if where := r.block.WhereClause; !where.Empty() {
-				b.text(" WHERE ")
-				b.expression(where)
-			}
+			r.writeAddedRows(b)
+			r.writeOwnCondition(b)
 		})
 	}
 	b.text(") AS ", alias)

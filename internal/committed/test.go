@@ -59,10 +59,10 @@ func (p *Plan) Test(changes Changes, own Own, db Database) Matches {
 	m := Matches{byOccurrence: map[*occurrence][]version{}}
 	for _, o := range p.occurrences {
 		versions := t.candidates[o]
-		if len(versions) == 0 {
+		if len(versions) == 0 || o.role == witness {
 			continue
 		}
-		joined := t.join(o, versions)
+		joined := t.join(o, t.byStoredRows(o, versions, changes[o.Table]))
 		m.Joined = m.Joined || len(joined) < len(versions)
 		if len(joined) > 0 {
 			m.byOccurrence[o] = joined
@@ -80,6 +80,7 @@ func (p *Plan) versionsOf(o *occurrence, changes []BranchChange, own Own) (versi
 			covered[c.Row] = c.Row != 0
 		}
 	}
+	willLock := p.willLock(o)
 	used := map[string]bool{}
 	for _, c := range o.Table.Columns {
 		used[strings.ToLower(c.Name)] = p.watches(o, c.Name)
@@ -95,7 +96,7 @@ func (p *Plan) versionsOf(o *occurrence, changes []BranchChange, own Own) (versi
 		if c.Before != nil {
 			versions = append(versions, version{c, true})
 		}
-		if c.After != nil && (o.role != locked || p.Ahead) {
+		if c.After != nil && (o.role != locked || willLock) {
 			versions = append(versions, version{c, false})
 		}
 	}
@@ -272,7 +273,7 @@ func sizeOf(row []any) (bytes int) {
 // of a changed row.
 func (t *tester) join(o *occurrence, versions []version) []version {
 	partners, conditions := t.partnersOf(o, versions)
-	if len(partners) == 0 {
+	if len(partners) == 0 || len(versions) == 0 {
 		return versions
 	}
 	var changed []*occurrence

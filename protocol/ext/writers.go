@@ -24,6 +24,8 @@ type WriterQuery struct {
 	// An XID. The response then has no list, and reports a conflict while that transaction has an open branch on the
 	// tables. The wait takes part in the detection of deadlocks.
 	Await string `json:"await,omitempty"`
+	// The caller goes on without the rows that it was last refused, as with SKIP LOCKED. A rollback then names no conflict.
+	Skips bool `json:"skips,omitempty"`
 	// The caller is about to run a scan, and needs only the response's cursor, for TableRead's `scannedAt`.
 	BeginsScan bool `json:"beginsScan,omitempty"`
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -298,6 +299,9 @@ func (c *Coordinator) checkWriters(ctx context.Context, m *protocol.GlobalLockQu
 		held = c.writers.heldBy(read.Writers.Await, c.resourcesOf(m), read.Writers.Tables)
 	default:
 		checked = c.writers.list(m.XID, c.resourcesOf(m), *read.Writers, c.cfg.Clock)
+	}
+	if read.Writers.Skips {
+		c.locks.step(lockqueue.GrantedElsewhere{XID: m.XID})
 	}
 	// A deposed leader lacks the newest branches. Its store fails this read.
 	if _, err := c.currentState(ctx, cmp.Or(m.XID, noTransaction)); err != nil {

@@ -115,8 +115,8 @@ type (
 		// Required means that the waiter fails without the decision, so it is asked to yield only in a deadlock.
 		Required bool
 	}
-	// GrantedElsewhere reports that the fast path has granted rows to the transaction. The queue forgets its last
-	// refusal.
+	// GrantedElsewhere reports that the fast path has granted rows to the transaction, or that it skips those it was refused.
+	// The queue forgets its last refusal.
 	GrantedElsewhere struct{ XID string }
 	// RefusedElsewhere reports that a client has refused rows to the transaction. The queue records the refusal
 	// for [Queue.Refusal].

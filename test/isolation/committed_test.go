@@ -327,6 +327,91 @@ func TestARewrittenQueryReturnsAColumnThatWasJustAdded(t *testing.T) {
 	})
 }
 
+// The snapshot has a change that was rolled back before the local transaction changed the same row.
+func TestARewriteKeepsTheTransactionsOwnChanges(t *testing.T) {
+	for _, s := range servers[1:3] {
+		b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
+		b.useDefaults(t)
+		for own, want := range map[string]string{"UPDATE account SET n = n + 1 WHERE id = 3": "1501", deleteAccount: "1200"} {
+			holder := b.hold(t, updateAccount)
+			ctx, end := b.begin(t)
+			tx, err := b.db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			run(ctx, t, tx, "SELECT count(*) FROM owner")
+			require.NoError(t, holder.Rollback(t.Context()))
+			run(ctx, t, tx, own)
+			assert.Equal(t, want, resultOf(tx.QueryContext(ctx, "SELECT sum(n) FROM account")), "%s: %s", s.name, own)
+			require.NoError(t, tx.Rollback())
+			end()
+		}
+	}
+}
+
+// InnoDB shows the transaction's own version of the row, which includes a debit that is newer than the snapshot.
+func TestASnapshotLeavesOutAPendingDebitBelowItsOwn(t *testing.T) {
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b.use(t, datasource.Config{Counters: "account.n"})
+	ctx, end := b.begin(t)
+	defer end()
+	tx, err := b.db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	run(ctx, t, tx, "SELECT * FROM owner")
+	pending := b.hold(t, "UPDATE account SET n = n - 30 WHERE id = 1")
+	run(ctx, t, tx, "UPDATE account SET n = n - 1 WHERE id = 1")
+	assert.Equal(t, "99", resultOf(tx.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
+	require.NoError(t, tx.Rollback())
+	require.NoError(t, pending.Rollback(t.Context()))
+}
+
+func TestARewriteKeepsMariaDBsJSON(t *testing.T) {
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	run(t.Context(), t, b.plain, `ALTER TABLE account ADD doc JSON DEFAULT '[1]'`)
+	b.useDefaults(t)
+	assert.Equal(t, "[[1]]", b.readBesideRollback(t, b.db, "SELECT JSON_ARRAY(doc) FROM account WHERE n = 100"))
+}
+
+func TestARewriteRespectsAPolicyThatWasJustAdded(t *testing.T) {
+	const query = "SELECT id FROM account WHERE n = 100"
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b.dsn = b.newUser(t, "SELECT ON account")
+	b.useDefaults(t)
+	ctx, end := b.begin(t)
+	defer end()
+	require.Equal(t, "1", resultOf(b.db.QueryContext(ctx, query)))
+	run(t.Context(), t, b.plain, "ALTER TABLE account ENABLE ROW LEVEL SECURITY; CREATE POLICY others ON account USING (id > 1)")
+	assert.Empty(t, b.readBesideRollback(t, b.db, query))
+}
+
+// The other transaction commits locally while the DELETE waits for its row in the database.
+func TestALaterWriteReturnsNoUndecidedRow(t *testing.T) {
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b.useDefaults(t)
+	writer, rollBack := b.begin(t)
+	writing, err := b.usual.BeginTx(writer, nil)
+	require.NoError(t, err)
+	run(writer, t, writing, "UPDATE account SET version = 7 WHERE id = 3")
+	ctx, end := b.begin(t)
+	defer end()
+	tx, err := b.db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	run(ctx, t, tx, "SELECT 1")
+	read := make(chan string, 1)
+	go func() {
+		defer tx.Rollback()
+		read <- resultOf(tx.QueryContext(ctx, "DELETE FROM account WHERE version = 7 RETURNING id"))
+	}()
+	require.Eventually(t, func() bool {
+		const blocked = "SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE '%version = 7%' AND id <> CONNECTION_ID()"
+		return resultOf(b.plain.Query(blocked)) == "1"
+	}, patience, 5*time.Millisecond)
+	require.NoError(t, writing.Commit())
+	b.awaitWaitingOr(t, xid.FromContext(ctx), read)
+	rollBack()
+	assert.NotEqual(t, "3", <-read)
+}
+
 func TestWordsInAQueryDoNotChangeItsProtection(t *testing.T) {
 	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.plain, `CREATE FUNCTION grand_total(x INT) RETURNS INT IMMUTABLE LANGUAGE sql AS 'SELECT x';

@@ -159,3 +159,16 @@ func TestAQueueWorkerDoesNotWaitForAClaimedJob(t *testing.T) {
 		}
 	})
 }
+
+func TestASkippedRowIsNotBlamedForALaterFailure(t *testing.T) {
+	inEachServerBank(t, func(t *testing.T, b *bank) {
+		b.useDefaults(t)
+		defer b.hold(t, insertAccount).Rollback(t.Context())
+		err := b.tm.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			assert.NoError(t, inLocalTx("SELECT id FROM account WHERE n = 7 FOR UPDATE SKIP LOCKED")(ctx, b.db))
+			return errDeclined
+		})
+		assert.ErrorIs(t, err, errDeclined)
+		assert.NotErrorIs(t, err, tm.ErrLockConflict)
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // SKIP LOCKED skips the rows that the database has locked. But a row with an undecided change has only a global lock, as has a
@@ -29,7 +30,8 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, r *rea
 	if err == nil && canUndo && len(s.step.Changes()) > 0 { // A write would notice the conflict only at COMMIT.
 		err = t.locks.CheckDecided(ctx, s.step.Matched())
 	}
-	if !rowlock.IsHolder(err) || !canUndo || t.state.Failed() {
+	isSerializationFailure := sqlerr.SQLState(err) != ""
+	if !rowlock.IsHolder(err) || isSerializationFailure || !canUndo || t.state.Failed() {
 		return err
 	}
 

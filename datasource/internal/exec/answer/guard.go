@@ -316,7 +316,9 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 		a.conn.UsesSnapshot(ctx) // viewOf needs the answer.
 	}
 	constraints, err := a.constraintsAfter(ctx, s, statementErr)
-	if g.conditions != nil && statementErr != nil && s.Facts.Shape != read.NoQuery {
+	// A later write learns only at COMMIT that it has changed a held row, which is too late for the values that it returns.
+	returnsRows := plan.Writes(s.Statement) && s.Request.Query && !a.state.Restartable() && !s.ReturnsSharedCounter()
+	if g.conditions != nil && (statementErr != nil || returnsRows) {
 		g.conditions.Plan.WatchLocked()
 	}
 	for _, search := range []*undecided.Search{g.conditions, constraints} {

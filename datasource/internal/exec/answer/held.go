@@ -25,6 +25,7 @@ func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step) (_ comm
 	}
 	p.WatchLocked()
 	search := a.newSearch(ctx, s, p)
+	search.Skips = true
 	search.Ignores = []ext.WriterState{ext.WriterCommitted, ext.WriterUndone}
 	found, err := search.Find(ctx, a.viewOf(ctx, s, time.Now(), false /* forConditions */).Now(), nil)
 	if err != nil {

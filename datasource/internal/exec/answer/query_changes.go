@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
@@ -24,10 +26,13 @@ import (
 // lookAhead tests for changes before the query runs, if the decision asks for that. It returns the query's rewrite, or nil.
 func (q *Query) lookAhead(ctx context.Context, r *queryRun) (_ session.Rewrite, err error) {
 	d := q.step.Reading
-	if q.search == nil || d.Method == read.Check && d.Place == read.InPlace {
+	if q.search == nil {
 		return nil, nil
 	}
-	var own committed.Overlay
+	if err := q.checkOwnDebits(ctx); err != nil || d.Method == read.Check && d.Place == read.InPlace {
+		return nil, err
+	}
+	own := q.search.OwnChanges()
 	if d.Place == read.Spare {
 		own, err = q.search.Overlay(ctx, r.view)
 		if err != nil || !q.search.Plan.IsPortable() {
@@ -62,6 +67,27 @@ func (q *Query) lookAhead(ctx context.Context, r *queryRun) (_ session.Rewrite, 
 		return nil, read.NoSpare
 	}
 	return rewrite, err
+}
+
+// checkOwnDebits returns read.Outdated if InnoDB's snapshot may not explain a counter. The snapshot shows the latest version of a
+// row that its transaction has debited, with the debits of others, but not their undo records.
+func (q *Query) checkOwnDebits(ctx context.Context) error {
+	if q.step.Facts.View != read.InnoDBSnapshot || q.step.Reading.Place != read.InPlace {
+		return nil
+	}
+	readsOwnDebit := func(t *schema.Table) bool {
+		used, _ := q.search.Plan.Columns(t)
+		return strategy.HasSharedCounters(t) && slices.ContainsFunc(used, func(name string) bool { return counter.IsCounter(t, name) }) &&
+			slices.ContainsFunc(q.own.Changes(t), func(c committed.BranchChange) bool { return c.Debit })
+	}
+	if !slices.ContainsFunc(q.search.Tables(), readsOwnDebit) {
+		return nil
+	}
+	busy, err := q.search.HasWriters(ctx, undecided.View{From: q.tx.Began(), To: time.Now(), Access: undecided.NoRows, InTransaction: true})
+	if busy && err == nil {
+		return read.Outdated
+	}
+	return err
 }
 
 // rewriter returns the rewrite that takes back the changes in found, and adds the transaction's own.

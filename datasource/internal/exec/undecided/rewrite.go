@@ -20,7 +20,23 @@ func (f *Findings) Overrides(own committed.Overlay) (committed.Overrides, error)
 	return committed.OverridesOf(f.matches, f.changes, f.TakenBack, own)
 }
 
-// Overlay returns the changes of the local transaction that a query on a spare connection must be given.
+// OwnChanges returns the changes of the local transaction, for a query that runs in it.
+func (s *Search) OwnChanges() committed.Overlay {
+	own := committed.Overlay{Changes: committed.Changes{}}
+	for _, t := range s.Tables() {
+		own.Changes[t] = s.Own.Changes(t)
+	}
+	return own
+}
+
+// HasWriters reports whether another transaction has had changes in the statement's tables at any time of the view.
+func (s *Search) HasWriters(ctx context.Context, v View) (bool, error) {
+	list, err := s.list(ctx, v, nil)
+	s.listed = nil
+	return len(list.branches) > 0 || list.partial && !list.byLog, err
+}
+
+// Overlay is like OwnChanges for a query on a spare connection, which must be given these changes.
 func (s *Search) Overlay(ctx context.Context, v View) (own committed.Overlay, _ error) {
 	entries := s.Own.Journal.Changes()
 	if len(entries) == 0 {
@@ -32,17 +48,11 @@ func (s *Search) Overlay(ctx context.Context, v View) (own committed.Overlay, _ 
 			return own, errUnknown
 		}
 	}
-	own.Changes = committed.Changes{}
-	for _, r := range s.Plan.Relations() {
-		if r.Table == nil {
-			return own, errUnknown
-		}
-		changes := s.Own.of(r.Table)
-		if changes.opaque {
-			return own, errUnknown
-		}
-		own.Changes[r.Table] = changes.all
+	if slices.ContainsFunc(s.Plan.Relations(), func(r committed.Relation) bool { return r.Table == nil || s.Own.of(r.Table).opaque }) {
+		return own, errUnknown
 	}
+	own = s.OwnChanges()
+	own.Outside = true
 	own.Matches = s.Plan.Test(own.Changes, s.Own.Changes, s.database(ctx, v, false /* mayJoin */))
 	return own, nil
 }

@@ -28,6 +28,8 @@ type Search struct {
 	XID, Summary string
 	// Ignores lists the states of branches that cannot affect the statement.
 	Ignores []ext.WriterState
+	// Skips is ext.WriterQuery.Skips.
+	Skips bool
 	// Rows limits the search to the rows with these fingerprints, unless it is nil.
 	Rows map[uint64]bool
 

@@ -40,7 +40,7 @@ func (s *Search) Request(v View) *ext.WriterQuery { return s.request(v, "") }
 
 func (s *Search) request(v View, database string) *ext.WriterQuery {
 	transit := max(minTransit, 2*time.Duration(s.Cache.transit.Load()))
-	q := &ext.WriterQuery{SinceMicros: (time.Since(v.From) + transit).Microseconds(), UntilMicros: time.Since(v.To).Microseconds()}
+	q := &ext.WriterQuery{SinceMicros: (time.Since(v.From) + transit).Microseconds(), UntilMicros: time.Since(v.To).Microseconds(), Skips: s.Skips}
 	if s.Plan.ReadsAnything && database == "" {
 		return q
 	}
