@@ -63,6 +63,13 @@ func TestRepeatableReadGivesThePlainResult(t *testing.T) {
 	})
 }
 
+// The query's local transaction has SQLite's write lock, so it would have to restart for any wait.
+func TestARepeatableSearchIgnoresAnUnrelatedWriter(t *testing.T) {
+	b := bankOnSQLite(t)
+	defer b.hold(t, updateAccount).Rollback(t.Context())
+	assert.NoError(t, b.repeatably(t, 0, func(ctx context.Context) error { return inLocalTx("SELECT n FROM account WHERE owner = 1")(ctx, b.db) }))
+}
+
 func TestRepeatableReadNeverReturnsInconsistentValues(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		b.useDefaults(t)

@@ -62,7 +62,11 @@ func (q *Query) proveByCoordinator(ctx context.Context, r *queryRun) error {
 	}
 	if q.repeatable() && len(r.reply.Writers) > 0 { // The coordinator has left the validation for a request after the waits.
 		r.listsWriters = false
-		if err := q.waitFor(ctx, r, q.holdersOf(r)); err != nil {
+		err := q.ask(ctx, r)
+		if err == nil && r.holder != nil {
+			err = q.waitFor(ctx, r, q.holdersOf(r))
+		}
+		if err != nil {
 			return err
 		}
 	}
