@@ -74,7 +74,6 @@ export const causes = {
   // Rows and databases.
   "its wait has run out: ": "等待已超时：",
   "its rows keep being rolled back": "这些行不断被回滚",
-  "no two of its attempts have given the same answer about the same rows": "它的任何两次尝试都没有对相同的行给出相同的结果",
   "the statement cannot run again, and its rows may have been rolled back meanwhile": "该语句无法重新执行，而它的行在此期间可能已被回滚",
   ": held by {xid}: ": "，持有者是 {xid}：",
   "global lock conflict": "全局锁冲突",
