@@ -314,6 +314,8 @@ func (a *Checker) failUnproven(ctx context.Context, d *dependency, reason error)
 	switch {
 	case reason == nil:
 		return nil
+	case d.failure != nil && errors.Is(reason, errRowsUnreadable):
+		return nil // The statement's own error stands. A bad argument fails the search for its rows too, on every retry.
 	case errors.Is(reason, rm.ErrLockConflict):
 	case a.state.Scope().Callback():
 		cause := fmt.Sprintf("a statement on table %s of %s has answered from a row that may be undecided, because %v",
