@@ -75,7 +75,7 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.locks = locks
 	case !errors.Is(err, errRowsUnreadable):
 		return nil, err
-	case !sqlerr.BadValue(err): // a bad value is no obstacle, because no row can have it
+	case !isImpossibleValue(err):
 		w.obstacle = err
 		return w, nil
 	}
@@ -92,6 +92,12 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		w.ignoreUpdatedRows(ctx)
 	}
 	return w, ctx.Err()
+}
+
+// isImpossibleValue reports whether a search has failed on a value that no row can have, which is no obstacle.
+func isImpossibleValue(err error) bool {
+	const cannotConvertText = 1267 // MySQL's "Illegal mix of collations"
+	return sqlerr.BadValue(err) || sqlerr.MySQLNumber(err) == cannotConvertText
 }
 
 func (w *decisionWait) keys() lockkey.Set {
