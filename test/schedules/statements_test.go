@@ -76,6 +76,8 @@ var kinds = []kind{
 		"UPDATE product SET n = n - 1 WHERE {where}"},
 	{"update of the unique value", "", "ayp",
 		"UPDATE product SET code = :owncode WHERE {where}"},
+	{"update of the key", "UPDATE product SET id = id + 10", "ayp",
+		"UPDATE product SET id = :ownid WHERE {where}"},
 	{"update by time", "UPDATE product SET n = 0 WHERE expires < CURRENT_TIMESTAMP", "ayp",
 		"UPDATE product SET n = 0 WHERE {where} AND n > 0 AND CURRENT_TIMESTAMP > '2001-01-01'"},
 	{"update with a subquery", "UPDATE product SET n = 0 WHERE code IN (SELECT code FROM price)", "ayp",
