@@ -69,7 +69,7 @@ func TestAViewIsSearchedForForeignKeysOnlyOnce(t *testing.T) {
 	w.run("CREATE VIEW v AS SELECT * FROM acct")
 	for range 3 {
 		_, err := w.cache.Lookup(t.Context(), batching{queryFunc(func(ctx context.Context, query string, args ...any) ([][]any, error) {
-			scans += strings.Count(query, "referenced_table_name = ")
+			scans += strings.Count(query, "key_column_usage WHERE referenced_table_")
 			return w.db.Query(ctx, query, args...)
 		})}, "", "", "v")
 		require.ErrorIs(t, err, meta.ErrNotATable)
