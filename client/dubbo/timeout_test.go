@@ -180,9 +180,15 @@ func TestLockWaitsEndBeforeTheConsumersTimeout(t *testing.T) {
 				_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n - 10 WHERE item = 'hat' AND n >= 10")
 				return err
 			},
-			"a query": func(ctx context.Context) error {
-				return s.db.QueryRowContext(ctx, "SELECT n FROM stock WHERE item = 'hat'").Scan(new(int))
-			},
+		}
+		query := func(ctx context.Context) error {
+			return s.db.QueryRowContext(ctx, "SELECT n FROM stock WHERE item = 'hat'").Scan(new(int))
+		}
+		if cfg.Isolation == datasource.LockReads {
+			statements["a query"] = query
+		} else { // It gets the committed value when its wait ends.
+			_, reader := s.begin()
+			assert.NoError(t, provide(t.Context(), t, "dubbo", map[string]any{xid.Key: reader.XID(), "timeout": "1000"}, query))
 		}
 		for name, statement := range statements {
 			assertConflict(t, name+", "+reads, func() error {
