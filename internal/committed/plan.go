@@ -103,7 +103,7 @@ type role uint8
 const (
 	// joinedOnly is for a table of which no change matters.
 	joinedOnly role = iota
-	// read is for a table whose changes matter in either version.
+	// read marks a table whose changed rows matter in both their old and new versions.
 	read
 	// locked is for a table whose rows the statement changes or locks. Global locks cover the rows that it finds, so only
 	// a version from before a change matters.
@@ -112,7 +112,7 @@ const (
 	constrained
 	// guessed is like constrained, if the written values are unknown.
 	guessed
-	// witness is for a table of addWitness. Its changes only show which rows of other tables matter.
+	// witness marks a table added by addWitness. Its changes only show which rows of other tables matter.
 	witness
 )
 

@@ -60,7 +60,7 @@ type queryRun struct {
 	holder *rm.LockConflict
 	// clean is true if the rows have had only committed values since the view began.
 	clean bool
-	// fractured is true if the run may show half of a transaction that has committed since then.
+	// fractured is true if the run may show half of a transaction that committed after the view began.
 	fractured bool
 	reply     undecided.Reply
 }
