@@ -117,6 +117,9 @@ func clusterWithReplica(t *testing.T) (primary, replica, other *testenv.RedisSer
 	replica.Await(t, "CLUSTER NODES", id)
 	replica.Do(t, "CLUSTER REPLICATE "+id)
 	primary.Await(t, "INFO replication", "state=online")
+	for _, node := range primaries {
+		node.Await(t, "CLUSTER NODES", " slave "+id) // Only a heartbeat of the replica itself names its primary.
+	}
 	replica.Await(t, "CLUSTER INFO", "cluster_state:ok")
 	return primary, replica, primaries[1]
 }
@@ -127,7 +130,6 @@ func TestAClusterReplicaFreezes(t *testing.T) {
 	primary, replica, other := clusterWithReplica(t)
 	s := open(t, Config{Mode: Cluster, Nodes: []string{replica.Addr()}, Timeout: 2 * time.Second, WaitTimeout: 200 * time.Millisecond, Lease: time.Second})
 	commits(t, s, 0)
-	other.Await(t, "CLUSTER NODES", " slave ")
 	replica.Freeze()
 	require.ErrorIs(t, s.Apply(t.Context(), beginBatch(1_000_000)), storage.ErrUnknown)
 	primary.Do(t, "CONFIG SET cluster-node-timeout 2000 repl-timeout 3600")
