@@ -9,11 +9,7 @@ import (
 // AddCondition adds a condition to the WHERE clause of a SELECT that uses "?" placeholders. It returns the new query,
 // and the index at which the condition's arguments must be inserted into the query's arguments.
 func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ string, position int, _ error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return "", 0, err
-	}
-	src, err := scan(rules, query)
+	src, err := scanIn(d, mode, query)
 	if err != nil {
 		return "", 0, err
 	}
@@ -44,11 +40,7 @@ func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ strin
 // statement's own WHERE has no effect any more. It stays in the text, because the server needs it to infer the types of its
 // placeholders.
 func Restrict(d schema.Dialect, statement, condition string, keepsWhere bool) (string, error) {
-	rules, err := dialectOf(d, 0)
-	if err != nil {
-		return "", err
-	}
-	src, err := scan(rules, statement)
+	src, err := scanIn(d, 0, statement)
 	if err != nil {
 		return "", err
 	}

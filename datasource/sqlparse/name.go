@@ -9,11 +9,7 @@ import (
 // TableName parses a table name as it is written in a statement: [schema.]table, with or without quotes. The error is
 // ErrSyntax or ErrUnsupported.
 func TableName(d schema.Dialect, text string) (schemaName, table string, err error) {
-	rules, err := dialectOf(d, 0)
-	if err != nil {
-		return "", "", err
-	}
-	src, err := scan(rules, text)
+	src, err := scanIn(d, 0, text)
 	if err != nil {
 		return "", "", err
 	}

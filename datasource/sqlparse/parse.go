@@ -40,11 +40,7 @@ func ParseBy(g Grammar, mode Mode, sql string) (*Statement, error) {
 // parse scans a statement and runs the grammar on it. It then adds the information that comes from the tokens alone,
 // such as Facts and Equalities.
 func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *Statement) error) (*Statement, error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return nil, err
-	}
-	src, err := scan(rules, sql)
+	src, err := scanIn(d, mode, sql)
 	if err != nil {
 		return nil, err
 	}
@@ -62,14 +58,14 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	}
 
 	if err := grammar(src, st); err != nil {
-		return wrapRefused(rules, sql, err) // On PostgreSQL, AT may still be able to run a refused statement inside a larger query.
+		return wrapRefused(src.dialect, sql, err) // On PostgreSQL, AT may still be able to run a refused statement inside a larger query.
 	}
 	st.Facts = src.facts(st.Kind)
-	if rules.supportsReturning && st.Conflict == Change {
+	if src.supportsReturning && st.Conflict == Change {
 		// Also provide the Wrapped form of a PostgreSQL upsert, in case its values
 		// are not known beforehand. In that form, AT runs the statement inside a
 		// larger query that also reads the old rows.
-		if wrapped, err := wrap(rules, sql); err == nil && wrapped != nil {
+		if wrapped, err := wrap(src.dialect, sql); err == nil && wrapped != nil {
 			st.Wrapped = wrapped.Wrapped
 		}
 	}
@@ -81,7 +77,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		return nil, fmt.Errorf("%w: the table's name is empty", ErrSyntax)
 	case st.Kind == Insert:
 		st.insertText = sql[:src.tokens[len(src.tokens)-1].end]
-		st.rules = rules
+		st.rules = src.dialect
 		selectAt := src.indexOfTopLevelWord(0, "SELECT")
 		if d == schema.MySQL && selectAt >= 0 {
 			st.Listed = walker{source: src, st: st, at: selectAt}.selectList()

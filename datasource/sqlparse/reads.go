@@ -91,11 +91,7 @@ const remedySplit = "read each table with a query of its own, or join them"
 // ReadsOf analyses which rows a statement reads. The statement must have parsed successfully, and kind is its Kind.
 // ReadsOf returns nil for a statement that cannot contain a query.
 func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return nil, err
-	}
-	src, err := scan(rules, sql)
+	src, err := scanIn(d, mode, sql)
 	if err != nil {
 		return nil, err
 	}

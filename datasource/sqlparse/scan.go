@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // tokenKind classifies a token. Each byte of punctuation is a separate token, so ">=" is two tokens.
@@ -90,6 +92,15 @@ func scan(d *dialect, sql string) (*source, error) {
 		}
 	}
 	return s, nil
+}
+
+// scanIn is like scan, with the rules of a dialect and a mode.
+func scanIn(d schema.Dialect, mode Mode, sql string) (*source, error) {
+	rules, err := dialectOf(d, mode)
+	if err != nil {
+		return nil, err
+	}
+	return scan(rules, sql)
 }
 
 // next scans the token, comment or whitespace byte at s.at.

@@ -136,11 +136,7 @@ const (
 
 // TreeOf parses the structure of one statement.
 func TreeOf(d schema.Dialect, mode Mode, sql string) (*Tree, error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return nil, err
-	}
-	src, err := scan(rules, sql)
+	src, err := scanIn(d, mode, sql)
 	if err != nil {
 		return nil, err
 	}

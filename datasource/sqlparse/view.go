@@ -15,11 +15,7 @@ type ViewColumn struct{ Name, Of string }
 // ReadView parses the query of a view, in the form in which the database's catalogue prints it. ok is false unless the
 // view selects from exactly one table.
 func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
-	rules, err := dialectOf(d, 0)
-	if err != nil {
-		return v, false, err
-	}
-	src, err := scan(rules, query)
+	src, err := scanIn(d, 0, query)
 	if err != nil {
 		return v, false, err
 	}
