@@ -78,6 +78,20 @@ func TestWhatVersionsOfPostgreSQLBrought(t *testing.T) {
 	}
 }
 
+func TestAForeignKeyThatIsNotEnforcedCausesNoWait(t *testing.T) {
+	e := onPostgres(t, settings{newest: true}, "CREATE TABLE item (id INT PRIMARY KEY)")
+	if versionOf(t, e) < 18 {
+		t.Skip("NOT ENFORCED needs PostgreSQL 18")
+	}
+	e.run("CREATE TABLE part (id INT PRIMARY KEY, item INT REFERENCES item NOT ENFORCED)")
+	parentCtx, parent := e.global()
+	e.exec(parentCtx, "INSERT INTO item VALUES (1)")
+	childCtx, _ := e.global()
+	e.exec(childCtx, "INSERT INTO part VALUES (1, 1)")
+	e.tc.rollback(parent)
+	assert.Empty(t, e.dump("SELECT * FROM item"))
+}
+
 // Older rows may violate a constraint that was added with NOT VALID. A rollback could not write these rows again.
 func TestRowsThatNoRollbackCouldWrite(t *testing.T) {
 	e := onPostgres(t, settings{newest: true}, "CREATE TABLE shop (id INT PRIMARY KEY)", "INSERT INTO shop VALUES (1)",

@@ -23,8 +23,7 @@ const (
 		FROM main.sqlite_schema AS m, pragma_foreign_key_list(m.name, 'main') AS f
 		WHERE m.type = 'table' AND f."table" = ? COLLATE NOCASE
 		ORDER BY m.name, f.id, f.seq`
-	// postgresReferencesQuery omits keys that a partition inherits from its partitioned table, and keys that are NOT
-	// ENFORCED (since PostgreSQL 18).
+	// postgresReferencesQuery omits keys that a partition inherits from its partitioned table.
 	postgresReferencesQuery = `SELECT k.oid::text, n.nspname::text, c.relname::text,
 		CASE k.confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		CASE k.confupdtype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
@@ -32,13 +31,16 @@ const (
 			WHEN NOT (has_schema_privilege(n.oid, 'USAGE') AND has_column_privilege(c.oid, a.attnum, 'SELECT')) THEN 'privileges' ELSE '' END,
 		CASE WHEN k.condeferrable THEN 'deferrable' ELSE '' END
 		FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS c ON c.oid = k.conrelid
-		JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+		` + postgresKeyColumns + ` AND k.confrelid = $1::text::oid AND NOT EXISTS
+			(SELECT 1 FROM pg_catalog.pg_constraint AS p WHERE p.oid = k.conparentid AND p.confrelid = k.confrelid)
+		ORDER BY 2, 3, k.conname, f.place`
+	// postgresKeyColumns joins the schema n of the table c, and the referencing and referenced columns a and b of the
+	// foreign key k. It omits keys that are NOT ENFORCED (since PostgreSQL 18).
+	postgresKeyColumns = `JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
 		CROSS JOIN LATERAL unnest(k.conkey, k.confkey) WITH ORDINALITY AS f (here, there, place)
 		JOIN pg_catalog.pg_attribute AS a ON a.attrelid = k.conrelid AND a.attnum = f.here
 		JOIN pg_catalog.pg_attribute AS b ON b.attrelid = k.confrelid AND b.attnum = f.there
-		WHERE k.contype = 'f' AND k.confrelid = $1::text::oid AND COALESCE(to_jsonb(k) ->> 'conenforced', 'true') = 'true' AND NOT EXISTS
-			(SELECT 1 FROM pg_catalog.pg_constraint AS p WHERE p.oid = k.conparentid AND p.confrelid = k.confrelid)
-		ORDER BY 2, 3, k.conname, f.place`
+		WHERE k.contype = 'f' AND COALESCE(to_jsonb(k) ->> 'conenforced', 'true') = 'true'`
 )
 
 // These queries return a table's own foreign keys in the same form, with the parent table in place of the child table, and
@@ -54,11 +56,7 @@ const (
 	postgresParentsQuery = `SELECT k.oid::text, n.nspname::text, c.relname::text, '', '', a.attname::text, b.attname::text, '',
 		CASE WHEN k.condeferrable THEN 'deferrable' ELSE '' END
 		FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS c ON c.oid = k.confrelid
-		JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-		CROSS JOIN LATERAL unnest(k.conkey, k.confkey) WITH ORDINALITY AS f (here, there, place)
-		JOIN pg_catalog.pg_attribute AS a ON a.attrelid = k.conrelid AND a.attnum = f.here
-		JOIN pg_catalog.pg_attribute AS b ON b.attrelid = k.confrelid AND b.attnum = f.there
-		WHERE k.contype = 'f' AND k.conrelid = $1::text::oid AND NOT EXISTS
+		` + postgresKeyColumns + ` AND k.conrelid = $1::text::oid AND NOT EXISTS
 			(SELECT 1 FROM pg_catalog.pg_constraint AS p WHERE p.oid = k.conparentid AND p.conrelid = k.conrelid)
 		ORDER BY k.conname, f.place`
 )
