@@ -116,7 +116,7 @@ func analyzeFully(t require.TestingT, text string) {
 		require.NoError(t, err)
 		changes := raisedTotal(t)
 		matches := p.Test(changes, noOwnChanges, noDatabase)
-		p.WithoutHeldRows(matches)
+		p.WithoutHeldRows(matches, nil)
 		p.NoteLastRow(1, changes[orders][0].After)
 		overrides, err := OverridesOf(matches, changes, []string{"a"}, Overlay{})
 		if err == nil {

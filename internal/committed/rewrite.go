@@ -300,7 +300,7 @@ func (p *Plan) editsFor(o *occurrence, overrides Overrides) ([]edit, error) {
 	}
 	isAlone := len(o.block.From) == 1 && o.block.From[0] == o.item && !o.item.Renamed && len(o.block.List) > 0 && !o.block.List[0].Empty()
 	if len(r.added)+len(r.credited) == 0 && isAlone { // A condition is enough, and keeps hints, policies and all types.
-		return r.excluding(), nil
+		return excluding(o.block, r), nil
 	}
 	if err := r.check(); err != nil {
 		return nil, err
@@ -438,17 +438,23 @@ func countName(e sqlparse.Expression, name string) (n int) {
 	return n
 }
 
-// excluding returns the edits that add a condition to the block's WHERE clause, which excludes the keys. They only insert text,
-// because a subquery in the clause may have edits of its own.
-func (r *replacement) excluding() []edit {
-	start, end := r.block.WhereClause.Offsets()
+// excluding returns the edits that add a condition to a block's WHERE clause, which excludes the keys of the replacements. They
+// only insert text, because a subquery in the clause may have edits of its own.
+func excluding(block *sqlparse.QueryBlock, replacements ...*replacement) []edit {
+	start, end := block.WhereClause.Offsets()
 	opening, closing := "(", ") AND "
-	if r.block.WhereClause.Empty() {
+	if block.WhereClause.Empty() {
 		opening, closing = " WHERE ", ""
 	}
 	return []edit{
 		{start, start, func(b *builder) { b.text(opening) }},
-		{end, end, func(b *builder) { b.text(closing); r.writeExclusion(b) }},
+		{end, end, func(b *builder) {
+			b.text(closing)
+			for i, r := range replacements {
+				b.text(separator(i, " AND "))
+				r.writeExclusion(b)
+			}
+		}},
 	}
 }
 

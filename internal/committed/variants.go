@@ -1,8 +1,6 @@
 package committed
 
 import (
-	"slices"
-
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -10,11 +8,25 @@ import (
 
 // This file builds variants of statements that lock or change rows.
 
+// TableRow is a row of a table. Its image has at least the key.
+type TableRow struct {
+	Table *schema.Table
+	Row   image.Row
+}
+
+// RowsOf returns the rows of an image of the table t.
+func RowsOf(t *schema.Table, img image.Image) []TableRow {
+	rows := make([]TableRow, len(img.Rows))
+	for i, row := range img.Rows {
+		rows[i] = TableRow{t, row}
+	}
+	return rows
+}
+
 // WithoutHeldRows returns the statement with conditions that make its blocks with SKIP LOCKED skip the changed rows that they
-// would find. ok is false if there are none. m must be from a test after WatchLocked.
-func (p *Plan) WithoutHeldRows(m Matches) (_ Query, ok bool) {
-	var edits []edit
-	var done []*sqlparse.QueryBlock
+// would find, and the rows in held. ok is false if there are none. m must be from a test after WatchLocked.
+func (p *Plan) WithoutHeldRows(m Matches, held []TableRow) (_ Query, ok bool) {
+	byBlock := map[*sqlparse.QueryBlock][]*replacement{}
 	for _, o := range p.occurrences {
 		if o.item == nil || !o.item.Locked || o.block.Lock.Wait != sqlparse.SkipLocked || len(o.Table.PrimaryKey) == 0 {
 			continue
@@ -25,11 +37,18 @@ func (p *Plan) WithoutHeldRows(m Matches) (_ Query, ok bool) {
 				rows = append(rows, override{key: v.After})
 			}
 		}
-		r := &replacement{Plan: p, occurrence: o}
-		if len(rows) > 0 && !slices.Contains(done, o.block) && r.collect(rows) == nil {
-			edits = append(edits, r.excluding()...)
-			done = append(done, o.block)
+		for _, h := range held {
+			if o.isOf(h.Table) {
+				rows = append(rows, override{key: h.Row})
+			}
 		}
+		if r := (&replacement{Plan: p, occurrence: o}); len(rows) > 0 && r.collect(rows) == nil {
+			byBlock[o.block] = append(byBlock[o.block], r)
+		}
+	}
+	var edits []edit
+	for block, replacements := range byBlock {
+		edits = append(edits, excluding(block, replacements...)...)
 	}
 	return p.apply(edits), len(edits) > 0
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -156,6 +157,31 @@ func TestAQueueWorkerDoesNotWaitForAClaimedJob(t *testing.T) {
 		assert.Equal(t, "1", resultOf(b.db.QueryContext(ctx, next)))
 		if b.driver != "sqlite" {
 			assert.Equal(t, "2", resultOf(b.db.QueryContext(ctx, next+" FOR UPDATE SKIP LOCKED")))
+		}
+	})
+}
+
+// A worker that has only selected its job keeps it until its global transaction ends, although the database has no lock left.
+func TestAQueueWorkerSkipsJobsThatOthersHaveOnlySelected(t *testing.T) {
+	const next = "SELECT id FROM job WHERE worker = 0 ORDER BY id LIMIT %d FOR UPDATE SKIP LOCKED"
+	inEachServerBank(t, func(t *testing.T, b *bank) {
+		run(t.Context(), t, b.plain, "CREATE TABLE job (id INT PRIMARY KEY, worker INT NOT NULL)")
+		for id := 1; id <= 16; id++ {
+			run(t.Context(), t, b.plain, fmt.Sprintf("INSERT INTO job VALUES (%d, 0)", id))
+		}
+		b.use(t, datasource.Config{LockWait: 50 * time.Millisecond})
+		defer b.hold(t, "SELECT id FROM job WHERE id <= 12 AND id <> 2 FOR UPDATE", "UPDATE job SET worker = 0 WHERE id = 2").Rollback(t.Context())
+		claims := map[string]string{fmt.Sprintf(next, 1): "13", fmt.Sprintf(next, 2): "13 14", fmt.Sprintf(next, 100): "13 14 15 16"}
+		claims["SELECT j.id FROM job j JOIN job k ON k.id = j.id - 2 ORDER BY j.id LIMIT 1 FOR UPDATE SKIP LOCKED"] = "15"
+		if b.driver == "pgx" {
+			claims["UPDATE job SET worker = 1 WHERE id = ("+fmt.Sprintf(next, 1)+") RETURNING id"] = "13"
+		}
+		for text, want := range claims {
+			for way, claim := range b.writableWays(t, text) {
+				ctx, end := b.begin(t)
+				assert.Equal(t, want, claim(ctx), "%s: %s", way, text)
+				end()
+			}
 		}
 	})
 }

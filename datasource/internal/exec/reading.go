@@ -30,8 +30,7 @@ type reading struct {
 	obstacle error
 	// restarted is true if the previous attempt has restarted the transaction for a new snapshot.
 	restarted bool
-	// skips counts the attempts that have met held rows in spite of SKIP LOCKED.
-	skips int
+	skipping  skipping
 }
 
 func (r *reading) close() {

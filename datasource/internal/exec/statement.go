@@ -51,10 +51,10 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		call.Facts = t.currentFacts(ctx, call.Request.Parsed, facts, r.history)
 		call.Reading = read.Decide(call.Facts, r.history)
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
-		t.locks.SetSkipping(r.skipsHeldRows(call))
+		t.locks.SetSkipping(r.skipping.appliesTo(call))
 		err := s.read(ctx, a, &r)
-		if r.skipsHeldRows(call) {
-			err = s.skipHeldRows(ctx, a, &r, &call, err)
+		if r.skipping.appliesTo(call) {
+			err = s.skipHeldRows(ctx, a, &r.skipping, &call, err)
 		}
 		t.locks.SetSkipping(false)
 		t.conn.session.TakeChecks() // Drop any schema checks that were queued but not sent.

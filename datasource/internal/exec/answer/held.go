@@ -16,9 +16,9 @@ import (
 
 // This file serves two kinds of statement that meet undecided changes all the time, and must not wait for them.
 
-// WithoutHeldRows returns a statement with SKIP LOCKED in a form that also skips the rows that other transactions have changed.
-// ok is false if it would find none of them.
-func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step) (_ committed.Query, ok bool, _ error) {
+// WithoutHeldRows returns a statement with SKIP LOCKED in a form that also skips the rows that other transactions have changed,
+// and those in held. ok is false if it would find none of them.
+func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step, held []committed.TableRow) (_ committed.Query, ok bool, _ error) {
 	p, err := a.analyze(s, a.tx.Catalog(ctx))
 	if err != nil {
 		return committed.Query{}, false, err
@@ -31,7 +31,7 @@ func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step) (_ comm
 	if err != nil {
 		return committed.Query{}, false, err
 	}
-	q, ok := found.WithoutHeldRows()
+	q, ok := found.WithoutHeldRows(held)
 	return q, ok, nil
 }
 

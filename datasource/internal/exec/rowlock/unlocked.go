@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -46,6 +47,14 @@ func (l *Locker) AwaitDecided(ctx context.Context, keys lockkey.Set, keepsLocks 
 // CheckDecided is like AwaitDecided, but returns a lock conflict instead of waiting.
 func (l *Locker) CheckDecided(ctx context.Context, keys lockkey.Set) error {
 	return l.checkDecided(ctx, keys, new(int64))
+}
+
+// CheckFree is like CheckDecided, but also reports a row that another transaction has only locked.
+func (l *Locker) CheckFree(ctx context.Context, keys lockkey.Set) error {
+	if keys.Empty() || keys.HasShared() { // A lock query has no shared mode.
+		return l.CheckDecided(ctx, keys)
+	}
+	return l.source.Coordinator.CheckLocks(ctx, l.Owner(ctx), protocol.TypeAT, l.source.ResourceID, keys.String())
 }
 
 // checkDecided sends one ext.CheckDecided. It stores the cursor of the first response.
