@@ -40,7 +40,7 @@ type text struct {
 	inView bool
 	// listed holds the relations that the tree's blocks name.
 	listed []sqlparse.Call
-	// names holds all identifiers, and selected those of the select lists. Both are built on demand.
+	// names holds all identifiers, and selected holds the identifiers in select lists. Both are built on demand.
 	names, selected map[string]bool
 	blocks          []*sqlparse.QueryBlock
 }
@@ -111,7 +111,7 @@ type scope struct {
 	parent  *scope
 	text    *text
 	sources []*source
-	// common holds the WITH queries that are visible, apart from those of parent.
+	// common holds the WITH queries that this scope adds to its parent.
 	common []sqlparse.CommonTable
 }
 
@@ -124,7 +124,7 @@ type source struct {
 	columns map[string]column
 	// incomplete is set if the source has further columns, whose names or origins are unknown.
 	incomplete bool
-	// constant is set for an item that reads no table, such as a list of VALUES. group is then the one that it has joined.
+	// constant is set for an item that reads no table, such as a list of VALUES. group is then its group.
 	constant *sqlparse.FromItem
 	group    *group
 }

@@ -58,7 +58,7 @@ func (s *scope) constantOf(term sqlparse.Term, c *condition) *sqlparse.FromItem 
 	return nil
 }
 
-// existsIn turns the parts of a condition on the constant items into one that needs no join.
+// existsIn wraps a condition on constant items in an EXISTS over these items, so that a test needs no join.
 func existsIn(items []*sqlparse.FromItem, parts []part) []part {
 	from := part{write: func(b *builder) {
 		b.text("EXISTS (SELECT 1 FROM ")

@@ -32,7 +32,7 @@ type Catalog struct {
 	Function func(call sqlparse.Call) (Function, error)
 }
 
-// RelationKind says what a name in a list of tables stands for.
+// RelationKind classifies a name in a FROM clause.
 type RelationKind uint8
 
 // The kinds of relation.
@@ -61,7 +61,7 @@ type Relation struct {
 	AsCaller bool
 }
 
-// Function describes what a call does.
+// Function describes the effects of a function call, and the tables that it reads.
 type Function struct {
 	// Repeatable means that another call with the same arguments gives the same result, and has no effect.
 	Repeatable bool
@@ -74,7 +74,7 @@ type Function struct {
 type Plan struct {
 	Statement
 	catalog Catalog
-	// occurrences lists each use of a table, also within views. Those whose role is joinedOnly serve to test the others.
+	// occurrences lists each use of a table, also within views. A joinedOnly use is needed only in the joins of a test.
 	occurrences []*occurrence
 	// views lists the views in the statement's own text.
 	views []viewUse
@@ -101,14 +101,14 @@ type viewUse struct {
 type role uint8
 
 const (
-	// joinedOnly is for a table of which no change matters.
+	// joinedOnly marks a table whose changes are irrelevant.
 	joinedOnly role = iota
 	// read marks a table whose changed rows matter in both their old and new versions.
 	read
-	// locked is for a table whose rows the statement changes or locks. Global locks cover the rows that it finds, so only
+	// locked marks a table whose rows the statement changes or locks. Global locks cover the rows that it finds, so only
 	// a version from before a change matters.
 	locked
-	// constrained is for a table on whose rows a foreign key or a unique index makes a write depend.
+	// constrained marks a table that a foreign key or a unique index checks for a write.
 	constrained
 	// guessed is like constrained, if the written values are unknown.
 	guessed

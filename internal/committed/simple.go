@@ -161,8 +161,8 @@ func (r *replacement) correctedCount() []edit {
 	}}}
 }
 
-// combiners maps an aggregate to the one that combines its partial results, which stand for %. It has only those that keep the
-// type of the result. PostgreSQL does not copy rows, and needs the others less.
+// combiners maps an aggregate to the SQL that combines its partial results, which stand for %. It lists only aggregates whose
+// type stays the same. On PostgreSQL that excludes sum and count, but its UNION copies no rows, and is cheap anyway.
 func (r *replacement) combiners() map[string]string {
 	combiners := map[string]string{"min": "min(%)", "max": "max(%)"}
 	if r.Dialect == schema.MySQL {

@@ -23,7 +23,7 @@ type builder struct {
 	Statement
 	sql  strings.Builder
 	args []any
-	// numbers maps the statement's placeholders to those of the new query, on PostgreSQL.
+	// numbers maps the statement's placeholders to their numbers in the new query, on PostgreSQL.
 	numbers map[int]int
 }
 

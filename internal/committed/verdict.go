@@ -6,13 +6,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Branch is what a statement has learned of a branch that has changed one of its tables. Branches that ended before the
-// statement or its snapshot began are left out.
+// Branch holds the state of a branch that has changed one of a statement's tables. Branches that ended before the statement
+// or its snapshot began are left out.
 type Branch struct {
-	XID   string
-	ID    int64
-	State ext.WriterState
-	// Record says what the branch's undo record shows.
+	XID    string
+	ID     int64
+	State  ext.WriterState
 	Record Record
 	// Early is set if the record was seen before the statement began.
 	Early bool

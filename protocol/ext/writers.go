@@ -30,7 +30,7 @@ type WriterQuery struct {
 	BeginsScan bool `json:"beginsScan,omitempty"`
 }
 
-// WriterState says what has become of a branch's changes.
+// WriterState is the outcome of a branch's changes so far.
 type WriterState byte
 
 // The states of a Writer. A branch that is rolling back may or may not have restored its rows yet.

@@ -59,7 +59,7 @@ func (s *stage) checkBesideTransfers(t trial) (failure string) {
 		case errorClass(b.err) != conflictClass:
 			failure = otherError
 		case mayRefuse(s.server, t, ending{}), s.server == postgreSQL && t.style.level == s.server.levels[1] && t.style.place.later:
-			// Nobody knows on which side of an old snapshot a commit lies that was made while the snapshot was taken.
+			// If a commit overlaps the start of an old snapshot, their order is unknown.
 			continue
 		default:
 			failure = refusal

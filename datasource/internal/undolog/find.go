@@ -41,7 +41,7 @@ func keyOf(row []any) Key {
 	return Key{XID: dialect.Text(row[0]), BranchID: id}
 }
 
-// Existing returns those of the keys that have a record.
+// Existing returns the keys that have a record.
 func (l *Log) Existing(ctx context.Context, q meta.Queryer, database string, keys []Key) (map[Key]bool, error) {
 	found := map[Key]bool{}
 	return found, l.selectByKeys(ctx, q, database, "", keys, func(row []any) { found[keyOf(row)] = true })

@@ -66,7 +66,7 @@ type Checker struct {
 	tx    Tx
 	state txstate.View
 	conn  *session.Session
-	// changes holds the changes of other transactions, and own those of this one.
+	// changes caches the undo records of other transactions, and own holds this transaction's changes.
 	changes *undecided.Cache
 	own     undecided.Own
 	guard   guard

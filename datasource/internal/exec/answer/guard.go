@@ -27,7 +27,7 @@ import (
 // effects. It depends on undecided changes in two ways. Its conditions and queries may miss or see a changed row, and a foreign
 // key or a unique index may make it depend on one.
 //
-// The test after the statement, and before its local commit, is the one that counts. If it finds a change, the statement stands
+// The decisive test runs after the statement, and before its local commit. If it finds a change, the statement stands
 // once that has committed, and otherwise it is undone. A statement that AT could not undo also waits before it runs.
 
 // guardSavepoint lets a guarded statement be undone in a transaction that cannot restart.
@@ -200,7 +200,7 @@ func (a *Checker) constraintsByText(ctx context.Context, s *strategy.Step, failu
 	return a.continueSearch(ctx, s, p), nil
 }
 
-// continueSearch returns a search for constraints that knows what the one before the statement has listed.
+// continueSearch returns a search for constraints. It reuses the search from before the statement, with its list of writers.
 func (a *Checker) continueSearch(ctx context.Context, s *strategy.Step, p *committed.Plan) *undecided.Search {
 	if a.guard.step != s || a.guard.constraints == nil {
 		search := a.newSearch(ctx, s, p)
@@ -296,8 +296,8 @@ func (a *Checker) MarkIfRisky(ctx context.Context, s *strategy.Step) (err error)
 	return err
 }
 
-// keepsRowsStable reports whether the database keeps all rows locked that the statement has looked at. A rollback that has
-// ended cannot have changed them then, and one that matters cannot end.
+// keepsRowsStable reports whether the database keeps all rows locked that the statement has looked at. A rollback that
+// needs these rows then cannot end, so a rollback that has ended is irrelevant.
 func (a *Checker) keepsRowsStable(ctx context.Context, s *strategy.Step) bool {
 	if a.state.Bare() {
 		return false

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// holderWait describes a wait for the decisions of other transactions. It takes no place in the lock queue, so it delays nobody.
+// holderWait describes a wait for the decisions of other transactions. It takes no place in the lock queue, so it delays no writer.
 type holderWait struct {
 	// keys is the lock key of the rows that the holders have changed.
 	keys string
@@ -21,7 +21,7 @@ type holderWait struct {
 	limit time.Duration
 	// idle is set if the connection has no open transaction, and blocksRollback if its locks may block a holder's rollback.
 	idle, blocksRollback bool
-	// optional is set if the statement can go on after a failed wait.
+	// optional is set if the statement can continue after a failed wait.
 	optional bool
 }
 

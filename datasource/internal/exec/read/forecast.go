@@ -8,10 +8,10 @@ type Forecast struct {
 	misses uint8
 }
 
-// maxMisses ends a forecast. An execution that rewrites in vain costs far less than one that runs twice.
+// maxMisses ends a forecast. A needless rewrite costs far less than a second run.
 const maxMisses = 4
 
-// Changes says what an execution has found in its tables.
+// Changes summarizes the undecided changes that an execution has found in its tables.
 type Changes uint8
 
 const (

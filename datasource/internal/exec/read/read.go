@@ -44,7 +44,7 @@ const (
 	InnoDBSnapshot
 )
 
-// Coordinator says how much the coordinator knows about reads.
+// Coordinator is the level of the coordinator's support for reads.
 type Coordinator uint8
 
 const (
@@ -152,7 +152,7 @@ func (Outcome) Error() string { return "the query must run again" }
 type History struct {
 	// Met is the union of all outcomes, and Last is the latest one.
 	Met, Last Outcome
-	// Attempts counts all outcomes, and DirtyRuns those that were Dirty or Busy.
+	// Attempts counts all outcomes, and DirtyRuns counts the outcomes Dirty and Busy.
 	Attempts, DirtyRuns int
 	// Expected holds the outcomes that have led recent executions of the query to a rewrite; see Forecast.
 	Expected Outcome

@@ -105,7 +105,7 @@ func (s *Search) database(ctx context.Context, v View, mayJoin bool) committed.D
 	}
 }
 
-// currentRows reads some columns of the rows with the same keys as rows. It omits those that it cannot read.
+// currentRows reads some columns of the rows with the same keys as rows. It omits unreadable rows.
 func (s *Search) currentRows(ctx context.Context, v View, t *schema.Table, columns []schema.Column, rows []image.Row) (current []image.Row) {
 	d := s.Session.Dialect
 	keys, _ := rowread.Keys(t, image.Image{Rows: rows})

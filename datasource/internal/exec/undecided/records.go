@@ -29,8 +29,8 @@ const (
 	fieldBytes = 64
 )
 
-// Cache holds what the searches of one data source share, above all the undo records of open transactions. A record never
-// changes. The zero value is ready to use.
+// Cache holds the undo records of open transactions, and other state that the searches of one data source share. A record
+// never changes. The zero value is ready to use.
 type Cache struct {
 	// cannotList is set while the coordinator does not list writers.
 	cannotList atomic.Bool

@@ -48,7 +48,7 @@ type View struct {
 	InTransaction bool
 }
 
-// Access says what the session's connection can read for a Search.
+// Access is the state of the rows that the session's connection can read for a Search.
 type Access uint8
 
 const (
@@ -92,7 +92,7 @@ type Findings struct {
 	matches  committed.Matches
 	// opaque holds the transactions with a change that may matter, and whose images are unknown.
 	opaque map[string]bool
-	// byLog and partial are those of the listing.
+	// byLog and partial are copied from the listing.
 	byLog, partial bool
 	// pending lists the awaited branches that Holder has not yet seen end.
 	pending []*branch
