@@ -155,7 +155,10 @@ func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, 
 }
 
 // onConflict ends a try that has met a lock. The lock queue decides whether the request waits or is refused.
-func (r *lockRequest) onConflict(held *storage.LockHeld) {
+func (r *lockRequest) onConflict(held *storage.LockHeld) { r.onConflictWith(held, nil) }
+
+// onConflictWith is like onConflict, with the value of lockqueue.Conflict.Restores.
+func (r *lockRequest) onConflictWith(held *storage.LockHeld, restores map[storage.RowKey]bool) {
 	l := &r.c.locks
 	l.mu.Lock()
 	if l.promote(r) == fastRemoved { // The request was released during the try, so it must not wait.
@@ -165,7 +168,7 @@ func (r *lockRequest) onConflict(held *storage.LockHeld) {
 		r.heldByRead = held.Key
 	}
 	handoff := r.prepareHandoff(held)
-	l.stepAndUnlock(lockqueue.Conflict{Waiter: &r.Waiter, Held: held, Handoff: handoff, Now: r.c.nowMillis()})
+	l.stepAndUnlock(lockqueue.Conflict{Waiter: &r.Waiter, Held: held, Handoff: handoff, Now: r.c.nowMillis(), Restores: restores})
 }
 
 // grant ends the try of a queued request that has found its rows free. The request is granted and gets its reply, or is

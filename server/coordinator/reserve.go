@@ -83,7 +83,7 @@ func (r *reservation) check(ctx context.Context) {
 		// Find out whether a query or a write has taken the lock, so that a refusal
 		// can say so.
 		r.c.readLocks.lookUp(ctx, r.c.cfg.Store, held)
-		r.onConflict(held)
+		r.onConflictWith(held, r.c.restoredSharedRows(ctx, held.Holder))
 	case err != nil:
 		r.reply(r.c.failedQuery(err))
 		r.leave()
@@ -191,3 +191,28 @@ func (c *Coordinator) recheckLocks() {
 // RecheckLocks makes the blocked requests check a shared store again. Like Poll, it is exported for callers that do not
 // use Start.
 func (c *Coordinator) RecheckLocks() { c.locks.step(lockqueue.Recheck{}) }
+
+// restoredSharedRows returns the shared rows of a holder that is rolling back. It returns nil for any other holder, and
+// after an error.
+func (c *Coordinator) restoredSharedRows(ctx context.Context, holder storage.Lock) map[storage.RowKey]bool {
+	if !txn.RollingBack(holder.Status) || !storage.SharesLocks(c.cfg.Store) {
+		return nil
+	}
+	s, err := c.cfg.Store.Load(ctx, holder.XID)
+	if err != nil {
+		return nil
+	}
+	rows := map[storage.RowKey]bool{}
+	for _, b := range s.Branches {
+		if !b.Locked || !b.Shares() {
+			continue
+		}
+		_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error { // The store has accepted the lock key.
+			if _, shared := b.SharedAt(offset); shared {
+				rows[storage.NewRowKey(b.ResourceID, table, pk)] = true
+			}
+			return nil
+		})
+	}
+	return rows
+}

@@ -138,6 +138,21 @@ func TestAWaiterWithOtherLocksYieldsToASlowRollback(t *testing.T) {
 	})
 }
 
+func TestASharerYieldsEarlyOnlyToARollbackOfItsSharedRow(t *testing.T) {
+	for rows, refusals := range map[string]int{"t:1;t:2": 1, "t:9;t:2": 0} {
+		withSharing(t, func(t *testing.T, b *bench) {
+			holder := b.begin(time.Minute)
+			sharer := b.begin(time.Minute)
+			require.Zero(t, b.registerShared(holder, rows, "3"))
+			require.True(t, b.reserveShared(sharer).granted())
+			waits := b.reserve(sharer, "t:2", "20000", holding)
+			b.ask(ours, rollbackOf(holder))
+			elapse(lockqueue.RollbackGrace / 2)
+			require.Equal(t, refusals, waits.times(), rows)
+		})
+	}
+}
+
 func TestASharerYieldsToARollbackThatItWaitsForThroughAnother(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)

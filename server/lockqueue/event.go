@@ -58,6 +58,8 @@ type (
 		Held    *storage.LockHeld
 		Handoff Handoff
 		Now     int64
+		// Restores holds the shared rows of a holder that is rolling back. It is nil if they are unknown.
+		Restores map[storage.RowKey]bool
 	}
 	// Free reports that a Try found the rows free, and asks for a grant on them.
 	Free struct {

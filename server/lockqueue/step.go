@@ -46,9 +46,8 @@ type Queue struct {
 
 	// graph is the wait-for graph that detects deadlocks.
 	graph deadlock.Graph
-	// rollbacks maps the XID of a lock holder that is rolling back to the time when a waiter first noticed the
-	// rollback.
-	rollbacks map[string]int64
+	// rollbacks maps the XID of a lock holder that is rolling back to that rollback.
+	rollbacks map[string]rollback
 	// refusals holds the last refusal of each transaction, by XID.
 	refusals map[string]refusal
 	closed   bool
@@ -65,7 +64,7 @@ func New() *Queue {
 		byXID:       make(map[string][]*Waiter),
 		blockedBy:   make(map[string][]*Waiter),
 		lastRelease: new(releaseRecord),
-		rollbacks:   make(map[string]int64),
+		rollbacks:   make(map[string]rollback),
 		refusals:    make(map[string]refusal),
 	}
 }
@@ -209,7 +208,7 @@ func (q *Queue) handleConflict(e Conflict) {
 		q.emit(Enter, w)
 	case waits:
 		q.block(w, e.Held.Holder.XID)
-		q.noteRollback(e.Held.Holder, e.Now)
+		q.noteRollback(e)
 	case w.Kind == Placeholder:
 		q.remove(w)
 	default:

@@ -1,6 +1,7 @@
 package lockqueue
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -188,24 +189,41 @@ const (
 	// RollbackGrace is how long a rollback may take before the queue suspects that it is blocked by database locks of
 	// its own waiters.
 	RollbackGrace = 2 * time.Second
-	// sharerGrace replaces RollbackGrace for a waiter that has a grant for a shared row, because the rollback may well
-	// need that row too.
+	// sharerGrace replaces RollbackGrace for a waiter that has a grant for a shared row that the rollback must restore.
+	// The waiter has probably locked that row in its database.
 	sharerGrace = 50 * time.Millisecond
 )
 
-// noteRollback records when a waiter first found a lock's holder rolling back.
-func (q *Queue) noteRollback(holder storage.Lock, now int64) {
-	if txn.RollingBack(holder.Status) && q.rollbacks[holder.XID] == 0 {
-		q.rollbacks[holder.XID] = now
+// rollback describes the rollback of a lock's holder.
+type rollback struct {
+	// since is the time when a waiter first noticed it.
+	since int64
+	// restores is the latest known Conflict.Restores.
+	restores map[storage.RowKey]bool
+}
+
+func (r rollback) mayRestore(row storage.RowKey) bool { return r.restores == nil || r.restores[row] }
+
+// noteRollback records that a waiter has found a lock's holder rolling back.
+func (q *Queue) noteRollback(e Conflict) {
+	holder := e.Held.Holder
+	if !txn.RollingBack(holder.Status) {
+		return
 	}
+	r := q.rollbacks[holder.XID]
+	r.since = cmp.Or(r.since, e.Now)
+	if e.Restores != nil {
+		r.restores = e.Restores
+	}
+	q.rollbacks[holder.XID] = r
 }
 
 // yieldToRollbacks ends the waits of clients whose database locks may be blocking a slow rollback. The rollback's
 // statements can need locks that no reservation names, such as gap locks and locks on parent rows, so the wait-for
 // graph cannot see these deadlocks.
 func (q *Queue) yieldToRollbacks(now int64) {
-	for xid, since := range q.rollbacks {
-		age := now - since
+	for xid, r := range q.rollbacks {
+		age := now - r.since
 		if age < sharerGrace.Milliseconds() {
 			continue
 		}
@@ -218,7 +236,7 @@ func (q *Queue) yieldToRollbacks(now int64) {
 			switch {
 			case slow && w.LocalLocks != NoRows:
 				w.stopWaiting()
-			case w.LocalLocks == OtherRows && q.hasSharedGrant(w): // This client gets only sharerGrace.
+			case w.LocalLocks == OtherRows && q.hasSharedGrant(w, r.mayRestore): // This client gets only sharerGrace.
 				w.stopWaiting()
 			}
 		}
@@ -226,7 +244,7 @@ func (q *Queue) yieldToRollbacks(now int64) {
 			// A client that shares a row with the rollback may also be waiting for it indirectly, through one of those
 			// waiters.
 			for _, w := range q.dependents(xid) {
-				if w.LocalLocks == OtherRows && q.hasSharedGrant(w) {
+				if w.LocalLocks == OtherRows && q.hasSharedGrant(w, func(storage.RowKey) bool { return true }) {
 					w.stopWaiting()
 				}
 			}
@@ -239,10 +257,10 @@ func (q *Queue) yieldToRollbacks(now int64) {
 	}
 }
 
-// hasSharedGrant reports whether the local transaction of w has a grant for a shared row.
-func (q *Queue) hasSharedGrant(w *Waiter) bool {
+// hasSharedGrant reports whether the local transaction of w has a shared grant with a matching row.
+func (q *Queue) hasSharedGrant(w *Waiter, matches func(storage.RowKey) bool) bool {
 	return slices.ContainsFunc(q.byXID[w.XID], func(other *Waiter) bool {
-		return other.Holder == w.Holder && other.state == granted && len(other.Shared) > 0
+		return other.Holder == w.Holder && other.state == granted && len(other.Shared) > 0 && slices.ContainsFunc(other.Rows, matches)
 	})
 }
 
