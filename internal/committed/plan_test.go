@@ -81,6 +81,32 @@ func TestWhichStatementsAChangeMattersTo(t *testing.T) {
 	}
 }
 
+func TestAFilterExcludesOnlyInsertsThatCannotMatter(t *testing.T) {
+	row := raisedTotal(t)[orders][0].After
+	inserted := FilterOfRows(orders, []image.Row{row})
+	assert.Equal(t, ext.ValueFilter{Columns: 0x36ddc5d2, Values: 0x1000040000000100}, inserted, "all releases must agree")
+	assert.Zero(t, FilterOfRows(orders, []image.Row{row[:3]}), "an image lacks a column")
+	for text, excluded := range map[string]bool{
+		"SELECT * FROM orders WHERE usr = 1":                                       false,
+		"SELECT * FROM orders WHERE usr = 2":                                       true,
+		"SELECT * FROM orders WHERE usr IN (1, 2)":                                 false,
+		"SELECT * FROM orders WHERE usr = 2 OR total = 30":                         false,
+		"SELECT * FROM orders WHERE usr < 2":                                       false,
+		"SELECT * FROM orders WHERE note = 1":                                      true,
+		"SELECT * FROM large WHERE usr = 2":                                        true,
+		"SELECT (SELECT max(total) FROM orders) FROM orders WHERE usr = 2":         false,
+		"SELECT * FROM orders WHERE usr = 2 UNION SELECT * FROM orders WHERE id=2": false,
+		"SELECT * FROM orders a LEFT JOIN orders b ON a.usr = 2 AND b.usr = 2":     false,
+	} {
+		tree, err := sqlparse.TreeOf(schema.PostgreSQL, 0, text)
+		require.NoError(t, err, text)
+		p, err := Analyze(Statement{Dialect: schema.PostgreSQL, Tree: tree}, catalog)
+		require.NoError(t, err, text)
+		wanted, _ := p.Filter(orders)
+		assert.Equal(t, excluded, inserted.Excludes(wanted), text)
+	}
+}
+
 func TestVerdicts(t *testing.T) {
 	branch := func(id int64, state ext.WriterState, record Record) *Branch {
 		return &Branch{XID: "a", ID: id, State: state, Record: record}

@@ -15,6 +15,8 @@ type ChangedColumns struct {
 	Updated []string
 	// Inserts is true if rows were inserted.
 	Inserts bool
+	// Inserted describes the inserted rows of a branch that has updated none. Otherwise it is the zero value.
+	Inserted ValueFilter
 }
 
 const (
@@ -34,7 +36,7 @@ func WithChangedColumns(applicationData string, changes []ChangedColumns) string
 			entry = append(append(entry, name...), ',')
 		}
 		if c.Inserts {
-			entry = append(entry, insertsMark...)
+			entry = c.Inserted.appendText(append(entry, insertsMark...))
 		}
 		if len(entry) <= maxColumnsBytes && !needsEscaping(c.Table) && !slices.ContainsFunc(c.Updated, needsEscaping) {
 			member = append(entry, ';')
@@ -57,8 +59,9 @@ func ChangedColumnsOf(applicationData, table string) (c ChangedColumns, known bo
 	for entry := range strings.SplitSeq(member, ";") {
 		name, columns, found := strings.Cut(entry, ":")
 		if found && name == table {
-			columns, inserts := strings.CutSuffix(columns, insertsMark)
-			return ChangedColumns{table, strings.FieldsFunc(columns, func(r rune) bool { return r == ',' }), inserts}, true
+			columns, filter, inserts := strings.Cut(columns, insertsMark)
+			updated := strings.FieldsFunc(columns, func(r rune) bool { return r == ',' })
+			return ChangedColumns{table, updated, inserts, parseValueFilter(filter)}, true
 		}
 	}
 	return ChangedColumns{}, false

@@ -32,7 +32,7 @@ var (
 	generatedSection = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
 	wireTypes        = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
 	jsonTypes        = map[string]string{
-		"bool": "boolean", "string": "string", "[]byte": "string", "int64": "number", "uint64": "number",
+		"bool": "boolean", "string": "string", "[]byte": "string", "int64": "number", "uint32": "number", "uint64": "number",
 		"[]string": "array", "[]uint64": "array", "[][]uint64": "array", "[][2]uint64": "array", "[]TableRead": "array", "[]RowWrite": "array", "[]ColumnWrite": "array",
 	}
 )

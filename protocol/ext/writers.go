@@ -14,6 +14,8 @@ type WriterQuery struct {
 	Tables []string `json:"tables,omitempty"`
 	// For some of the tables, columns that the statement does not use. A branch that has only updated these is omitted.
 	Unused map[string][]string `json:"unused,omitempty"`
+	// For some of the tables, a ValueFilter with a value of every row that matters. A branch that has only inserted other rows is omitted.
+	Wanted map[string]ValueFilter `json:"wanted,omitempty"`
 	// List the branches that have ended within this many microseconds.
 	SinceMicros int64 `json:"sinceMicros,omitempty"`
 	// Omit the transactions whose first branch on the tables was registered within this many microseconds. An older
@@ -28,6 +30,50 @@ type WriterQuery struct {
 	Skips bool `json:"skips,omitempty"`
 	// The caller is about to run a scan, and needs only the response's cursor, for TableRead's `scannedAt`.
 	BeginsScan bool `json:"beginsScan,omitempty"`
+}
+
+// ValueFilter is a Bloom filter of the values in a table's integer columns.
+type ValueFilter struct {
+	// The sum of the lowest 32 bits of the XXH64 of each such column's name. Only filters with the same sum are comparable.
+	Columns uint32 `json:"columns"`
+	// Each value sets one bit, counted from the lowest. Its number is the XXH64 of the value's 8 bytes in little-endian order and the column's name, modulo 64.
+	Values uint64 `json:"values"`
+}
+
+// Excludes reports whether the two filters certainly have no value in common.
+func (f ValueFilter) Excludes(other ValueFilter) bool {
+	return f.Columns != 0 && f.Columns == other.Columns && f.Values&other.Values == 0
+}
+
+// With returns the filter of the rows of both filters, or the zero value if they are not comparable.
+func (f ValueFilter) With(other ValueFilter) ValueFilter {
+	if f.Columns != other.Columns {
+		return ValueFilter{}
+	}
+	return ValueFilter{f.Columns, f.Values | other.Values}
+}
+
+// appendText appends the two numbers in hexadecimal, or nothing for the zero value.
+func (f ValueFilter) appendText(text []byte) []byte {
+	if f.Columns == 0 {
+		return text
+	}
+	text = strconv.AppendUint(text, uint64(f.Columns), 16)
+	return strconv.AppendUint(append(text, '.'), f.Values, 16)
+}
+
+// parseValueFilter returns the zero value for a malformed text.
+func parseValueFilter(text string) ValueFilter {
+	columnsText, valuesText, found := strings.Cut(text, ".")
+	if !found {
+		return ValueFilter{}
+	}
+	columns, columnsErr := strconv.ParseUint(columnsText, 16, 32)
+	values, valuesErr := strconv.ParseUint(valuesText, 16, 64)
+	if columnsErr != nil || valuesErr != nil {
+		return ValueFilter{}
+	}
+	return ValueFilter{uint32(columns), values}
 }
 
 // WriterState is the outcome of a branch's changes so far.

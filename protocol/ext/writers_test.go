@@ -24,7 +24,7 @@ func FuzzParseWriters(f *testing.F) {
 
 func TestChangedColumnsAreKnownOnlyIfTheyFit(t *testing.T) {
 	stock := ChangedColumns{Table: "stock", Updated: []string{"n", "updated_at"}}
-	orders := ChangedColumns{Table: "orders", Updated: []string{}, Inserts: true}
+	orders := ChangedColumns{Table: "orders", Updated: []string{}, Inserts: true, Inserted: ValueFilter{0x9e3f, 1 << 63}}
 	data := WithChangedColumns(originPrefix+`"go"}`, []ChangedColumns{
 		stock, {Table: "quoted", Updated: []string{`a"b`}}, {Table: "wide", Updated: []string{strings.Repeat("c", maxColumnsBytes)}}, orders,
 	})

@@ -61,13 +61,18 @@ type tableWriter struct {
 	data, spelling string
 }
 
-// updatesOnly reports whether the branch has done nothing to the table but update some of these columns.
-func (w *tableWriter) updatesOnly(columns []string) bool {
-	if len(columns) == 0 {
+// isIrrelevant reports whether the branch has only updated columns that the query does not use, or has only inserted rows that
+// it does not want.
+func (w *tableWriter) isIrrelevant(q *ext.WriterQuery) bool {
+	unused, wanted := q.Unused[w.spelling], q.Wanted[w.spelling]
+	if len(unused) == 0 && wanted == (ext.ValueFilter{}) {
 		return false
 	}
 	changed, known := ext.ChangedColumnsOf(w.data, w.spelling)
-	return known && !changed.Inserts && !slices.ContainsFunc(changed.Updated, func(c string) bool { return !slices.Contains(columns, c) })
+	if changed.Inserts {
+		return changed.Inserted.Excludes(wanted)
+	}
+	return known && len(unused) > 0 && !slices.ContainsFunc(changed.Updated, func(c string) bool { return !slices.Contains(unused, c) })
 }
 
 func (x *writerIndex) init(now time.Time) {
@@ -230,7 +235,7 @@ func (x *writerIndex) list(caller string, resources []string, q ext.WriterQuery,
 			entries = append(entries, w)
 		}
 	}
-	entries = slices.DeleteFunc(entries, func(w *tableWriter) bool { return w.updatesOnly(q.Unused[w.spelling]) })
+	entries = slices.DeleteFunc(entries, func(w *tableWriter) bool { return w.isIrrelevant(&q) })
 	slices.SortFunc(entries, func(a, b *tableWriter) int { return cmp.Compare(a.order, b.order) })
 	entries = slices.CompactFunc(entries, func(a, b *tableWriter) bool { return a.order == b.order })
 

@@ -40,6 +40,17 @@ func (w *testWriters) ask(q ext.WriterQuery) ext.ReadChecked {
 	return w.list("reader", []string{"db"}, q, w.clock)
 }
 
+func TestInsertsOfOtherValuesAreNotListed(t *testing.T) {
+	for columns, listed := range map[string]bool{
+		"orders:+7.4;": false, "orders:+7.6;": true, "orders:+8.4;": true, "orders:+;": true, "orders:+7.x;": true, "orders:n,;": true, "": true,
+	} {
+		w := newTestWriters()
+		w.register("a", 1, "orders:1", `{"qiao-columns":"`+columns+`"}`)
+		q := ext.WriterQuery{Tables: []string{"orders"}, Wanted: map[string]ext.ValueFilter{"orders": {Columns: 7, Values: 3}}}
+		assert.Equal(t, listed, len(w.ask(q).Writers) > 0, columns)
+	}
+}
+
 func TestWritersAreListedWhileOpenAndForAWhileAfterwards(t *testing.T) {
 	w := newTestWriters()
 	w.register("a", 1, "Stock:1;orders:7", "")

@@ -174,7 +174,9 @@ func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections
 	if p.Empty() {
 		return nil, nil
 	}
-	return a.newSearch(ctx, s, p), nil
+	search := a.newSearch(ctx, s, p)
+	search.AllInserts = true
+	return search, nil
 }
 
 // constraintsByText returns the search for the changes that matter to the constraints of a write without images, or nil.

@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// A branch tells the coordinator which columns it has changed, so that it does not disturb the readers of other columns.
+// A branch tells the coordinator which columns it has changed, and which values it has inserted. It then does not disturb the
+// readers of other columns and values.
 
 // ChangedColumns describes the changes of each table from which the transaction has deleted no rows.
 func (j *Journal) ChangedColumns() []ext.ChangedColumns {
@@ -18,14 +19,20 @@ func (j *Journal) ChangedColumns() []ext.ChangedColumns {
 	for _, c := range j.changes {
 		name := committed.LockName(c.Table)
 		at := slices.IndexFunc(all, func(known ext.ChangedColumns) bool { return known.Table == name })
-		if at < 0 {
+		isFirst := at < 0
+		if isFirst {
 			at = len(all)
 			all = append(all, ext.ChangedColumns{Table: name})
 		}
 		switch c.Kind {
 		case sqlparse.Insert:
-			all[at].Inserts = true
+			inserted := committed.FilterOfRows(c.Table, c.After.Rows)
+			if !isFirst {
+				inserted = inserted.With(all[at].Inserted)
+			}
+			all[at].Inserts, all[at].Inserted = true, inserted
 		case sqlparse.Update: // The before image has only the key and the changed columns.
+			all[at].Inserted = ext.ValueFilter{}
 			all[at].Updated = appendUpdated(all[at].Updated, c.Table, func(column string) bool { _, found := c.Before.Rows[0].Field(column); return found })
 		default:
 			deletedFrom = append(deletedFrom, name)

@@ -30,6 +30,9 @@ type Search struct {
 	Ignores []ext.WriterState
 	// Skips is ext.WriterQuery.Skips.
 	Skips bool
+	// AllInserts makes the coordinator list inserts whatever their values, so that Findings.Listed does not depend on the
+	// statement's arguments.
+	AllInserts bool
 	// Rows limits the search to the rows with these fingerprints, unless it is nil.
 	Rows map[uint64]bool
 

@@ -59,6 +59,15 @@ func (s *Search) request(v View, database string) *ext.WriterQuery {
 			}
 			q.Unused[r.Name] = unused
 		}
+		if s.AllInserts {
+			continue
+		}
+		if wanted, ok := s.Plan.Filter(r.Table); ok {
+			if q.Wanted == nil {
+				q.Wanted = map[string]ext.ValueFilter{}
+			}
+			q.Wanted[r.Name] = wanted
+		}
 	}
 	if len(q.Tables) == 0 {
 		return nil
