@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // versionOf returns PostgreSQL's major version, such as 15.
@@ -81,7 +82,7 @@ func TestWhatVersionsOfPostgreSQLBrought(t *testing.T) {
 func TestAForeignKeyThatIsNotEnforcedCausesNoWait(t *testing.T) {
 	e := onPostgres(t, settings{newest: true}, "CREATE TABLE item (id INT PRIMARY KEY)")
 	if versionOf(t, e) < 18 {
-		t.Skip("NOT ENFORCED needs PostgreSQL 18")
+		testenv.Missing(t, "PostgreSQL 18", "unset QIAO_TEST_POSTGRESQL_DSN")
 	}
 	e.run("CREATE TABLE part (id INT PRIMARY KEY, item INT REFERENCES item NOT ENFORCED)")
 	parentCtx, parent := e.global()
