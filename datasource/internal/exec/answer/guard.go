@@ -175,7 +175,7 @@ func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections
 		return nil, nil
 	}
 	search := a.newSearch(ctx, s, p)
-	search.AllInserts = true
+	search.AllInserts = true // findAfterSegment reuses an empty list for the same text with other arguments.
 	return search, nil
 }
 

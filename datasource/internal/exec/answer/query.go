@@ -156,7 +156,7 @@ func (q *Query) plan(ctx context.Context) (err error) {
 		return err
 	}
 	q.search = q.newSearch(ctx, step, p)
-	q.search.AllInserts = q.repeatable() // The coordinator validates such a query only if its tables have no writers.
+	q.search.AllInserts = q.repeatable() // Listed writers postpone the coordinator's validation of a repeatable read.
 	for _, table := range q.search.Tables() {
 		if !q.lists(table) {
 			if err := step.VerifyForRead(ctx, table, step.Statement.Reads.Summary); err != nil {
