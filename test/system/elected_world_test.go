@@ -8,6 +8,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -195,18 +196,27 @@ func (w *wallets) startDeposits(ids ...int) *deposits {
 	for _, id := range ids {
 		d.callers.Go(func() {
 			for n := 1; !d.stop.Load(); n++ {
-				d.count(id, w.deposit(qiao.Options{}, id, func() error {
+				err := w.deposit(qiao.Options{}, id, func() error {
 					time.Sleep(20 * time.Millisecond) // the payment
 					if n%5 == 0 {
 						return errDeclined
 					}
 					return nil
-				}))
+				})
+				d.count(id, err)
+				if isRefusedInOutage(err) {
+					time.Sleep(20 * time.Millisecond) // A busy loop would delay the coordinator's start.
+				}
 			}
 		})
 	}
 	d.goOn()
 	return d
+}
+
+// isRefusedInOutage reports whether a transaction has not begun, because the client had no node for five seconds.
+func isRefusedInOutage(err error) bool {
+	return errors.Is(err, qiao.ErrUnavailable) && strings.Contains(err.Error(), "no node has been reachable")
 }
 
 func (d *deposits) count(id int, err error) {

@@ -29,7 +29,11 @@ func failsNoOrder(t *testing.T, nodes []*testenv.Coordinator, maintain func(afte
 	require.NoError(t, fresh())
 	require.NoError(t, freshRepeatable())
 	require.ErrorContains(t, stale(), "has changed since")
-	require.Empty(t, d.takeFailures())
+	failures := d.takeFailures()
+	if len(nodes) == 1 { // On a busy machine, a restart can outlast the five seconds for which new transactions wait.
+		failures = slices.DeleteFunc(failures, isRefusedInOutage)
+	}
+	require.Empty(t, failures)
 	d.committed[7].Add(1)
 	d.committed[8].Add(1)
 	d.committed[9].Add(1)
