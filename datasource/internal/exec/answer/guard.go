@@ -105,8 +105,7 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 	listsWriters := a.changes.ListsWriters() && (s.Facts.Shape == read.NoQuery || s.Facts.Coordinator == read.ListsWriters)
 	if g.conditions != nil && (waits || !listsWriters) {
 		if view := a.viewOf(ctx, s, time.Now(), true /* forConditions */); view.Access != undecided.SameRows || !a.conn.Caps.RowLocks {
-			// These statements cannot foresee all the rows that they must queue for.
-			g.conditions.Plan.Ahead = s.Statement.Joined != nil || s.Statement.Wrapped != nil
+			g.conditions.Plan.Ahead = !s.ForeseesLocks()
 			err = a.awaitAhead(ctx, g.conditions, view.Now(), waits)
 			g.conditions.Plan.Ahead = false
 		}

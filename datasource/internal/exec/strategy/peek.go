@@ -64,6 +64,13 @@ func (s *Step) PeekableTargets() (targets []plan.Target) {
 	return targets
 }
 
+// ForeseesLocks reports whether the statement can queue for all the rows that it will lock exclusively. That excludes a
+// join, and a statement without a PeekQuery, such as one that calls a function.
+func (s *Step) ForeseesLocks() bool {
+	debits, _ := s.Debit()
+	return debits || s.Statement.Joined == nil && len(s.PeekableTargets()) > 0
+}
+
 // DecodePeek decodes the result of a PeekQuery. The requested columns are the last columns of each row.
 func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.Column, values [][]any) (image.Image, error) {
 	for i, row := range values {
