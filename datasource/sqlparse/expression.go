@@ -200,6 +200,32 @@ func (e Expression) IsSelfContained() bool {
 	return true
 }
 
+// FullTextSearch parses MySQL's condition "MATCH (columns) AGAINST (search)". ok is false with a query expansion, in which a row
+// can make other rows match.
+func (e Expression) FullTextSearch() (columns []Term, search Expression, ok bool) {
+	if e.empty() {
+		return nil, search, false
+	}
+	t, s := e.tree, e.tree.src
+	p := (&walker{source: s}).withoutParentheses(e.span)
+	if !s.word(p.from, "MATCH") || !s.punct(p.from+1, '(') {
+		return nil, search, false
+	}
+	against := t.next(p.from + 1)
+	if !s.word(against, "AGAINST") || !s.punct(against+1, '(') || t.next(against+1) != p.to {
+		return nil, search, false
+	}
+	for _, item := range t.split(t.inside(p.from + 1)) {
+		column, isColumn := t.expression(item).Column()
+		if !isColumn {
+			return nil, search, false
+		}
+		columns = append(columns, column)
+	}
+	search = t.expression(t.inside(against + 1))
+	return columns, search, search.IsSelfContained() && !s.word(search.to-1, "EXPANSION")
+}
+
 // Comparison is a condition that compares a column with constants or with another column. No row satisfies it if one of
 // these columns is NULL.
 type Comparison struct {

@@ -30,6 +30,8 @@ type condition struct {
 	integers *integerTest
 	// isNull is set if it is "column IS NULL", which ORMs add for soft deletes.
 	isNull bool
+	// needsIndex is set for a full-text search, which only stored rows can be tested against.
+	needsIndex bool
 	// hasWitness is set if addWitness has added conditions that stand in for this one.
 	hasWitness bool
 }
@@ -56,6 +58,10 @@ func (p *Plan) addConditions(g *group, b *sqlparse.QueryBlock, s *scope, conjunc
 	for _, e := range conjuncts {
 		c := &condition{block: b}
 		c.resolve = func() {
+			if columns, search, ok := e.FullTextSearch(); ok {
+				c.usable, c.needsIndex = p.appendFullTextSearch(c, s, columns, search), true
+				return
+			}
 			c.usable = p.appendExpression(c, s, e)
 			c.isNull = e.TestsForNull()
 			if comparison, ok := e.Comparison(); ok && c.usable {
@@ -97,6 +103,21 @@ func (p *Plan) appendExpression(c *condition, s *scope, e sqlparse.Expression) b
 		c.parts = existsIn(constants, c.parts)
 	}
 	return true
+}
+
+// appendFullTextSearch is like appendExpression for MATCH (columns) AGAINST (search).
+func (p *Plan) appendFullTextSearch(c *condition, s *scope, columns []sqlparse.Term, search sqlparse.Expression) bool {
+	for i, term := range columns {
+		resolved, ok := s.resolve(term)
+		if !ok {
+			return false
+		}
+		c.parts = append(c.parts, textPart(cmp.Or(separator(i, ", "), "MATCH (")), part{column: resolved})
+		c.columns = append(c.columns, resolved)
+	}
+	c.parts = append(c.parts, textPart(") AGAINST ("), part{write: func(b *builder) { b.expression(search) }}, textPart(")"))
+	lacksArgument := func(term sqlparse.Term) bool { return term.Param > len(p.Args) }
+	return p.callsAreRepeatable(search) && !slices.ContainsFunc(search.Terms(), lacksArgument)
 }
 
 func (p *Plan) callsAreRepeatable(e sqlparse.Expression) bool {

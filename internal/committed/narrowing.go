@@ -71,8 +71,8 @@ func existsIn(items []*sqlparse.FromItem, parts []part) []part {
 	return slices.Concat([]part{from}, parts, []part{textPart(")")})
 }
 
-// byStoredRows tests conditions on columns that images cannot express, such as generated ones. It drops a version whose stored
-// row fails them, provided that the row has had these values ever since.
+// byStoredRows tests conditions that images cannot show, as on generated columns or a full-text index. It drops a version whose
+// stored row fails them, provided that the row has had these values ever since.
 func (t *tester) byStoredRows(o *occurrence, versions []version, changes []BranchChange) []version {
 	conditions := slices.DeleteFunc(conditionsOf(o), func(c *condition) bool { return !c.only(o) || t.canEvaluate(c, o, versions) })
 	key := slices.DeleteFunc(slices.Clone(o.Table.Columns), func(c schema.Column) bool { return !o.Table.IsKey(c.Name) })

@@ -161,6 +161,7 @@ var samples = []string{
 	"SELECT usr , max ( total ) AS m FROM orders o GROUP BY usr HAVING sum ( total ) > 1 ORDER BY usr DESC LIMIT 3 OFFSET $1",
 	"WITH RECURSIVE c ( id ) AS ( SELECT id FROM large UNION ALL SELECT o . * FROM c LEFT JOIN orders o USING ( id ) ) TABLE c",
 	"SELECT * FROM orders a , LATERAL ( SELECT total FROM orders WHERE id IN ( a . note , 2 ) ) b FOR UPDATE OF a SKIP LOCKED",
+	"SELECT id FROM orders o WHERE ( MATCH ( note , o . usr ) AGAINST ( ? IN BOOLEAN MODE ) ) AND total > 1",
 	"UPDATE orders SET note = ( SELECT 1 ) , total = total + 1 FROM large WHERE total BETWEEN 1 AND 30 RETURNING *",
 	"INSERT INTO orders ( id , note ) VALUES ( 1 , ? ) , ( 2 , DEFAULT ) ON DUPLICATE KEY UPDATE note = VALUES ( note )",
 	"DELETE FROM orders USING large WHERE NOT EXISTS ( SELECT 1 FROM orders ) ORDER BY id LIMIT 1",

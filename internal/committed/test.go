@@ -186,7 +186,7 @@ func (t *tester) canEvaluate(c *condition, o *occurrence, versions []version) bo
 			return false
 		}
 		column, _ := o.Table.Column(used.name)
-		return !t.hasValues(column, versions) || isEnumeration(t.Dialect, column) && !c.comparesWithText
+		return c.needsIndex || !t.hasValues(column, versions) || isEnumeration(t.Dialect, column) && !c.comparesWithText
 	})
 }
 
