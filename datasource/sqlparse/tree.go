@@ -102,6 +102,8 @@ type FromItem struct {
 	Alias         string
 	// Reference covers the item and its alias. It is valid for a table.
 	Reference Expression
+	// Arguments holds the arguments of a function, without the column definitions of JSON_TABLE.
+	Arguments Expression
 	// Modified is set if the item has more than a name and an alias, such as an index hint or new names for its columns.
 	// Renamed is set for the latter.
 	Modified, Renamed, Lateral bool

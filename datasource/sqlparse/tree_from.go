@@ -83,6 +83,11 @@ func (t *Tree) fromItem(b *QueryBlock, p span) *FromItem {
 		if isDual := s.updatesJoins && s.word(start, "DUAL"); isDual || p.from < p.to && s.punct(p.from, '(') { // or a function
 			item.Schema, item.Table = "", ""
 			t.addSubqueries(b, p)
+			if !isDual {
+				arguments := t.inside(p.from)
+				arguments.to = t.find(arguments, func(i int) bool { return t.keyword(i, "COLUMNS") })
+				item.Arguments = t.expression(arguments)
+			}
 			p.from = t.find(p, func(i int) bool { return !s.punct(i, '(') })
 		}
 	}

@@ -40,11 +40,13 @@ func (p *Plan) addWitness(c *condition, e sqlparse.Expression, s *scope) error {
 	return nil
 }
 
-// isConstant reports whether a test can repeat an item that has added no table, as the values of a bulk update.
+// isConstant reports whether a test can repeat an item that has added no table, as the values of a bulk update. It
+// must not refer to the items before it.
 func (p *Plan) isConstant(item *sqlparse.FromItem, s *scope) bool {
-	isFunction := item.Query == nil && item.Table == "" && item.Joined == nil && countName(item.Reference, "select") == 0
+	isColumn := func(term sqlparse.Term) bool { return term.Column != "" }
+	isFunction := !item.Arguments.Empty() && countName(item.Reference, "select") == 0 && !slices.ContainsFunc(item.Arguments.Terms(), isColumn)
 	isOutermost := s.text.own && s.parent.parent == nil && len(s.parent.sources) == 0 && len(p.Tree.Root.With) == 0
-	return (item.Query != nil || isFunction) && item.Alias != "" && isOutermost && p.callsAreRepeatable(item.Reference)
+	return (item.Query != nil && !item.Lateral || isFunction) && item.Alias != "" && isOutermost && p.callsAreRepeatable(item.Reference)
 }
 
 // constantOf returns the constant item of which a term is a column, if every row that passes c has a row of it. Otherwise it

@@ -84,6 +84,8 @@ type Plan struct {
 	ReadsAnything bool
 	// Ahead is set while the statement has not run, and has not queued for the rows that it will lock.
 	Ahead bool
+	// watchesOwnRows is set by WatchOwnRows.
+	watchesOwnRows bool
 	// expanded counts the views and WITH queries so far, and followed holds the functions whose tables have been added.
 	expanded int
 	followed []sqlparse.Call
@@ -178,6 +180,27 @@ func (p *Plan) WatchLocked() {
 	p.replaceRole(locked, read)
 }
 
+// WatchOwnRows makes any change matter of the rows that the local transaction has changed too. Call it if the statement returns
+// them before their global locks are held.
+func (p *Plan) WatchOwnRows() { p.watchesOwnRows = true }
+
+// WatchLockedSubqueries treats a subquery with a locking clause like any other, unless it selects the rows that the statement
+// changes. Call it if no global locks cover the subqueries.
+func (p *Plan) WatchLockedSubqueries() {
+	isComputed := func(a sqlparse.Assignment) bool { return countName(a.Value, "select") > 0 }
+	for _, o := range p.occurrences {
+		if o.role != locked || o.block.Kind != sqlparse.Read || slices.Contains(p.Tree.Root.Blocks, o.block) {
+			continue
+		}
+		changesItsRows := func(other *occurrence) bool {
+			return other.isOf(o.Table) && other.block != nil && other.block.Kind != sqlparse.Read && !slices.ContainsFunc(other.block.Set, isComputed)
+		}
+		if !slices.ContainsFunc(p.occurrences, changesItsRows) {
+			o.role = read
+		}
+	}
+}
+
 func (p *Plan) replaceRole(old, replacement role) {
 	for _, o := range p.occurrences {
 		if o.role == old {
@@ -221,7 +244,7 @@ func (p *Plan) Columns(t *schema.Table) (used, unused []string) {
 
 // watches reports whether a change of the column may matter to o. Any change locks a row that o is about to lock.
 func (p *Plan) watches(o *occurrence, column string) bool {
-	return o.uses(column) || p.willLock(o)
+	return o.uses(column) || p.willLock(o) || p.watchesOwnRows && o.role == locked
 }
 
 // willLock reports whether the statement is about to lock the rows of o that pass its conditions. It is false if a test cannot

@@ -207,7 +207,7 @@ func (p *Plan) Rewrite(overrides Overrides) (Query, error) {
 	var edits []edit
 	var done []*sqlparse.FromItem // A WITH query has an occurrence for each reference.
 	for _, o := range p.occurrences {
-		if len(overrides[o.Table]) == 0 || slices.Contains(done, o.item) {
+		if len(overrides[o.Table]) == 0 || o.role == witness || slices.Contains(done, o.item) {
 			continue
 		}
 		done = append(done, o.item)
@@ -263,6 +263,7 @@ func (p *Plan) rewriteViews(overrides Overrides, hidden *occurrence) (Query, err
 
 // apply returns the statement with the edits. It skips an edit of text that an earlier one has replaced.
 func (p *Plan) apply(edits []edit) Query {
+	edits = append(edits, p.keepingNames(edits)...)
 	slices.SortStableFunc(edits, func(a, b edit) int { return a.start - b.start })
 	b := &builder{Statement: p.Statement}
 	copied := 0
@@ -277,6 +278,25 @@ func (p *Plan) apply(edits []edit) Query {
 	_, end := p.Tree.Whole().Offsets()
 	b.terms(p.Tree.Slice(copied, end)...)
 	return b.query()
+}
+
+// keepingNames returns the edits that give an alias to each edited item of the select list. Without one, MySQL and SQLite name
+// a column by its text.
+func (p *Plan) keepingNames(edits []edit) (aliases []edit) {
+	const maxName = 255 // MySQL cuts off a longer text.
+	if p.Dialect == schema.PostgreSQL || len(p.Tree.Root.Blocks) == 0 {
+		return nil
+	}
+	for _, item := range p.Tree.Root.Blocks[0].List {
+		start, end := item.Offsets()
+		_, isColumn := item.Column()
+		isInside := func(e edit) bool { return start <= e.start && e.end <= end }
+		if item.Alias == "" && !item.Star && !isColumn && slices.ContainsFunc(edits, isInside) {
+			name := strings.ToValidUTF8(item.Text()[:min(end-start, maxName)], "")
+			aliases = append(aliases, edit{end, end, func(b *builder) { b.text(" AS ", b.quote(name)) }})
+		}
+	}
+	return aliases
 }
 
 // replacement describes the subquery that stands for one occurrence.
@@ -459,9 +479,14 @@ func excluding(block *sqlparse.QueryBlock, replacements ...*replacement) []edit 
 }
 
 func (r *replacement) writeExclusion(b *builder) {
-	if len(r.keys) == 0 {
+	switch {
+	case len(r.keys) == 0:
 		b.text("1 = 1")
-	} else {
+	case len(r.block.From) > 1: // An outer join may have no row of the table.
+		b.text("(", b.quote(r.item.Qualifier()), ".", b.quote(r.keyColumns[0].Name), " IS NULL OR ")
+		r.writeKeys(b, " NOT")
+		b.text(")")
+	default:
 		r.writeKeys(b, " NOT")
 	}
 }

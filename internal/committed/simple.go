@@ -103,12 +103,8 @@ func (r *replacement) withPartialAggregates() []edit {
 		return r.usesOnly(groups, e, aggregates)
 	}
 	for _, item := range block.List {
-		before := len(partials)
 		if item.Star || !combine(item.Expression) {
 			return nil
-		}
-		if _, end := item.Offsets(); len(partials) > before && item.Alias == "" && r.Dialect == schema.MySQL { // It names a column by its text.
-			edits = append(edits, edit{end, end, func(b *builder) { b.text(" AS ", b.quote(item.Text())) }})
 		}
 	}
 	if slices.ContainsFunc(append([]sqlparse.Expression{block.Having}, block.OrderBy...), func(e sqlparse.Expression) bool { return !combine(e) }) ||
@@ -151,11 +147,7 @@ func (r *replacement) correctedCount() []edit {
 		if len(r.added) > 0 {
 			countOf(" + ", r.writeAddedRows)
 		}
-		switch { // Keep the name of the column.
-		case item.Alias != "":
-		case r.Dialect == schema.MySQL:
-			b.text(" AS ", b.quote(item.Text()))
-		default:
+		if item.Alias == "" && r.Dialect == schema.PostgreSQL { // Keep the name of the column.
 			b.text(" AS count")
 		}
 	}}}

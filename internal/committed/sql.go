@@ -261,6 +261,8 @@ func mysqlLiteral(c schema.Column, v any) (literal string, ok bool) {
 			literal = "CAST(" + literal + " AS JSON)"
 		}
 		return literal, isText
+	case "uuid", "inet4", "inet6": // MariaDB's
+		return cast(strings.ToUpper(base)), isMadeOf("-.:0123456789abcdef")
 	case "binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob":
 		bytes, isBytes := v.([]byte)
 		return "_binary x'" + hex.EncodeToString(bytes) + "'", isBytes

@@ -83,20 +83,21 @@ func (p *Plan) versionsOf(o *occurrence, changes []BranchChange, own Own) (versi
 	willLock := p.willLock(o)
 	used := map[string]bool{}
 	for _, c := range o.Table.Columns {
-		used[strings.ToLower(c.Name)] = p.watches(o, c.Name)
+		used[strings.ToLower(c.Name)] = willLock || o.uses(c.Name)
 	}
 	isUsed := func(name string) bool { // Java may spell a name differently. An unknown column may have been renamed.
 		is, known := used[strings.ToLower(name)]
 		return is || !known
 	}
 	for _, c := range changes {
-		if covered[c.Row] || !c.affects(o.Table, isUsed) {
+		isWatched := covered[c.Row] && p.watchesOwnRows && o.role == locked
+		if !isWatched && (covered[c.Row] || !c.affects(o.Table, isUsed)) {
 			continue
 		}
 		if c.Before != nil {
 			versions = append(versions, version{c, true})
 		}
-		if c.After != nil && (o.role != locked || willLock) {
+		if c.After != nil && (o.role != locked || willLock || isWatched) {
 			versions = append(versions, version{c, false})
 		}
 	}

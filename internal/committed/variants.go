@@ -28,7 +28,7 @@ func RowsOf(t *schema.Table, img image.Image) []TableRow {
 func (p *Plan) WithoutHeldRows(m Matches, held []TableRow) (_ Query, ok bool) {
 	byBlock := map[*sqlparse.QueryBlock][]*replacement{}
 	for _, o := range p.occurrences {
-		if o.item == nil || !o.item.Locked || o.block.Lock.Wait != sqlparse.SkipLocked || len(o.Table.PrimaryKey) == 0 {
+		if o.item == nil || o.role == witness || !o.item.Locked || o.block.Lock.Wait != sqlparse.SkipLocked || len(o.Table.PrimaryKey) == 0 {
 			continue
 		}
 		var rows []override

@@ -224,6 +224,9 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 			require.NoError(t, query(t.Context()))
 			return inAutocommit("UPDATE account SET n = n - 1 WHERE id = 3")(ctx, b.db)
 		},
+		"an unlocked subquery": func(ctx context.Context) error {
+			return inAutocommit("SELECT n FROM account a WHERE EXISTS (SELECT 1 FROM owner WHERE id = a.id) FOR UPDATE")(ctx, b.db)
+		},
 		"no reply": func(ctx context.Context) error {
 			carry.Pairs(ctx)
 			return nil

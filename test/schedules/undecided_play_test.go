@@ -265,7 +265,7 @@ func allowedOrders(srv *server, t trial, e ending) []string {
 	if e.commit {
 		orders, beside, refused = []string{"AB", "BA"}, "(B)", "Ax"
 	}
-	if strings.Contains(t.statement.sql, "SKIP LOCKED") {
+	if strings.Contains(t.statement.sql, "SKIP LOCKED") && t.topic.value("save") == "" {
 		orders = append(orders, beside)
 	}
 	if mayRefuse(srv, t, e) {

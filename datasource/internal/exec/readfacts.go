@@ -72,6 +72,9 @@ func (c *Conn) factsOf(ctx context.Context, scope Scope, st *sqlparse.Statement)
 	} else if f.Rerun != read.Noticeable && st.Kind == sqlparse.Read && !st.NestedLock {
 		f.Shape = read.Plain
 	}
+	if need == read.Repeatable && f.Shape != read.Plain && st.Reads.Omitted != nil { // Only locks keep such reads repeatable.
+		f.Identified = false
+	}
 	if err := c.checkReplica(ctx, st); err != nil {
 		return f, err
 	}

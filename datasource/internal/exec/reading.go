@@ -137,7 +137,7 @@ func (s *statement) refusal(ctx context.Context, r *reading) error {
 	case read.Unlockable:
 	}
 	_, obstacle, _ := s.tx.conn.readsTables(ctx, s.step.Statement)
-	obstacle = cmp.Or(r.obstacle, obstacle, errCannotLock)
+	obstacle = cmp.Or(r.obstacle, obstacle, s.step.Statement.Reads.Omitted, errCannotLock)
 	if s.step.Facts.Need == read.Repeatable {
 		return cannotValidate(s.step.Request, obstacle)
 	}

@@ -3,6 +3,7 @@ package exec
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
@@ -37,6 +38,8 @@ type skipping struct {
 	held   []committed.TableRow
 	isHeld map[uint64]bool
 	futile int
+	// deadline ends the skipping, which needs an attempt for each few rows that were only locked.
+	deadline time.Time
 }
 
 func (k *skipping) appliesTo(call strategy.Call) bool {
@@ -61,7 +64,7 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	}
 
 	if k.first == nil {
-		k.first, k.isHeld = s.step, map[uint64]bool{}
+		k.first, k.isHeld, k.deadline = s.step, map[uint64]bool{}, time.Now().Add(t.conn.source.LockWait)
 	}
 	found = slices.DeleteFunc(found, func(r committed.TableRow) bool { return k.isHeld[image.RowFingerprint(r.Table, r.Row)] })
 	held, err := s.heldAmong(ctx, found[:min(len(found), maxSkippedRows-len(k.held))])
@@ -79,6 +82,8 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	case !ok: // The holder has just ended, or no condition can exclude its row.
 		k.futile += maxFutileSkips / 2
 		return retry.ReadAgain
+	case time.Now().After(k.deadline):
+		k.futile = maxFutileSkips
 	case len(held) == 0:
 		k.futile++
 	}

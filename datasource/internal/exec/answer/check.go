@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -314,7 +315,7 @@ func (a *Checker) failUnproven(ctx context.Context, d *dependency, reason error)
 	switch {
 	case reason == nil:
 		return nil
-	case d.failure != nil && errors.Is(reason, errRowsUnreadable):
+	case d.failure != nil && sqlerr.BadValue(reason):
 		return nil // The statement's own error stands. A bad argument fails the search for its rows too, on every retry.
 	case errors.Is(reason, rm.ErrLockConflict):
 	case a.state.Scope().Callback():

@@ -96,7 +96,7 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 		return err
 	}
 	g.isRisky = s.Facts.Shape == read.InWrite && s.Statement.Reads.SkipsLocked
-	if g.conditions != nil && s.Facts.Shape == read.Effectful && !s.ListsRows() && s.Statement.Reads.Lock == "" {
+	if g.conditions != nil && s.Facts.Shape == read.Effectful && (!s.ListsRows() && s.Statement.Reads.Lock == "" || s.LeavesReadTablesUnlocked()) {
 		g.scannedAt = 1
 	}
 
@@ -164,6 +164,9 @@ func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections
 		return nil, err
 	}
 	skipsLocked := s.Statement.Reads != nil && s.Statement.Reads.SkipsLocked
+	if skipsLocked {
+		p.WatchLockedSubqueries()
+	}
 	if named && plan.Writes(s.Statement) || skipsLocked {
 		p.IgnoreLocked()
 	}
@@ -319,8 +322,10 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 	constraints, err := a.constraintsAfter(ctx, s, statementErr)
 	// A later write learns only at COMMIT that it has changed a held row, which is too late for the values that it returns.
 	returnsRows := plan.Writes(s.Statement) && s.Request.Query && !a.state.Restartable() && !s.ReturnsSharedCounter()
-	if g.conditions != nil && (statementErr != nil || returnsRows) {
+	if g.conditions != nil && statementErr != nil {
 		g.conditions.Plan.WatchLocked()
+	} else if g.conditions != nil && returnsRows {
+		g.conditions.Plan.WatchOwnRows()
 	}
 	for _, search := range []*undecided.Search{g.conditions, constraints} {
 		if search == nil || err != nil {
@@ -344,7 +349,30 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 			all = append(all, found)
 		}
 	}
+	if err != nil || g.conditions == nil {
+		return all, err
+	}
+	found, err := a.findInSubqueries(ctx, s)
+	if found != nil && !found.Clean() {
+		all = append(all, found)
+	}
 	return all, err
+}
+
+// findInSubqueries returns the changes that a locking read has seen in InnoDB's snapshot, or nil. Its own tables show their latest
+// rows, but a subquery without a lock shows the snapshot, which may hold a change that has since been rolled back.
+func (a *Checker) findInSubqueries(ctx context.Context, s *strategy.Step) (*undecided.Findings, error) {
+	reads := s.Statement.Reads
+	if s.Facts.View != read.InnoDBSnapshot || s.Facts.Transaction != read.Used || s.ListsRows() || reads.Lock == "" || len(reads.Selects) < 2 {
+		return nil, nil
+	}
+	p, err := a.analyze(s, a.tx.Catalog(ctx))
+	if err != nil {
+		return nil, err
+	}
+	p.IgnoreLocked()
+	view := undecided.View{From: a.tx.Began(), To: cmp.Or(a.conn.SnapshotBy(), time.Now()), Access: undecided.SameRows, InTransaction: true}
+	return a.newSearch(ctx, s, p).Find(ctx, view, nil)
 }
 
 // findAfterSegment is like findAfter for the statements of a segment. It needs one request for all their constraints, and one for

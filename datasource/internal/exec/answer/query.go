@@ -44,6 +44,8 @@ type Query struct {
 	// mayRewrite is false if the query has no alternative to waiting.
 	mayRewrite bool
 
+	// noRewrite explains why an attempt could not be rewritten, or is nil.
+	noRewrite error
 	// attempts counts the attempts so far, and waited their waits for other transactions.
 	attempts int
 	waited   time.Duration
@@ -248,6 +250,7 @@ func (q *Query) run(ctx context.Context, r *queryRun) error {
 		r.view.To = time.Now()
 	}
 	if errors.Is(err, committed.ErrCannotRewrite) {
+		q.noRewrite = err
 		return q.cannotRewrite()
 	}
 	return err
@@ -308,7 +311,11 @@ func (q *Query) wait(ctx context.Context, w holderWait) error {
 	case q.mayRewrite:
 		return read.WaitFailed
 	}
-	return fmt.Errorf("the query [%s] %w, and has waited %v: %w", newCheckRead(q.step).Query, errUndecided, q.waited.Round(time.Millisecond), conflict)
+	err = fmt.Errorf("the query [%s] %w, and has waited %v", newCheckRead(q.step).Query, errUndecided, q.waited.Round(time.Millisecond))
+	if q.noRewrite != nil {
+		err = fmt.Errorf("%w (%v)", err, q.noRewrite)
+	}
+	return fmt.Errorf("%w: %w", err, conflict)
 }
 
 // waitFor waits in place, unless the holder may need the transaction's locks or, in a limited pool, its connection. It then

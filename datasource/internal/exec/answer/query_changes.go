@@ -57,7 +57,7 @@ func (q *Query) lookAhead(ctx context.Context, r *queryRun) (_ session.Rewrite, 
 		if !errors.Is(err, committed.ErrCannotRewrite) {
 			return rewrite, err
 		}
-		q.mayRewrite = false
+		q.mayRewrite, q.noRewrite = false, err
 	}
 	if r.found.Spoiled && view.Access == undecided.SameRows {
 		return nil, read.Busy

@@ -171,7 +171,15 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *readLocks, clause str
 // PlanSelections plans each SELECT in the statement, skipping SELECTs of temporary tables. It refuses a query of a
 // table without a primary key, because such rows have no lock keys.
 func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error) {
-	for _, sel := range s.Statement.Reads.Selects {
+	selects := s.Statement.Reads.Selects
+	if s.Statement.Reads.Omitted != nil || s.LeavesReadTablesUnlocked() {
+		selects = []sqlparse.Select{selects[0]}
+		// Subqueries without global locks need database locks only to avoid a snapshot, which may hold an undone change.
+		if s.Facts.View != read.InnoDBSnapshot {
+			selects[0].Keys = selects[0].PlainKeys
+		}
+	}
+	for _, sel := range selects {
 		selection, err := s.planSelection(ctx, sel)
 		s.RefusedByCache = err != nil // A stale cached schema may be the cause.
 		if err != nil {
@@ -182,6 +190,29 @@ func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error)
 		}
 	}
 	return all, nil
+}
+
+// LeavesReadTablesUnlocked reports whether a query with SKIP LOCKED takes global locks only on the tables of its locking
+// clause. Workers would otherwise wait for each other at a row that they all read, such as the parent of their jobs.
+func (s *Step) LeavesReadTablesUnlocked() bool {
+	reads := s.Statement.Reads
+	return s.Facts.Need == read.Committed && s.Facts.Coordinator == read.ListsWriters && s.ListsRows() &&
+		reads.SkipsLocked && reads.Lock != "" && len(reads.Selects) > 0 && reads.Selects[0].Inline
+}
+
+// dropUnlockedRows empties the Rows of the joined tables that FOR UPDATE OF does not name.
+func (sel *Selection) dropUnlockedRows() error {
+	tree, err := sel.Session.Tree(sel.Request.SQL)
+	if err != nil {
+		return err
+	}
+	for i, t := range sel.Targets {
+		isUnlocked := func(item *sqlparse.FromItem) bool { return !item.Locked && item.Qualifier() == t.Statement.Qualifier() }
+		if slices.ContainsFunc(tree.Root.Blocks[0].From, isUnlocked) {
+			sel.Rows[i] = image.Image{}
+		}
+	}
+	return nil
 }
 
 // planSelection plans one SELECT of the statement. It returns nil for a SELECT of temporary tables.
@@ -349,6 +380,9 @@ func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause
 			return s.runReturningValues(ctx, inline)
 		}
 		out, inline.Rows, err = runReturningKeys(ctx, inline.Step)
+		if err == nil && len(inline.Targets) > 1 && s.LeavesReadTablesUnlocked() {
+			err = inline.dropUnlockedRows()
+		}
 		return out, err
 	}
 	if plan.Writes(s.Statement) {
