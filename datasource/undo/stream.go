@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 )
@@ -27,7 +28,7 @@ type reader struct {
 // readRecord decodes a record, which must take up all of content. The caller has checked that content is valid UTF-8.
 func (c Codec) readRecord(content []byte) (record Record, err error) {
 	d := jsontext.NewDecoder(bytes.NewBuffer(content), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	r := reader{Decoder: d, codec: c, stringCache: map[string]string{}, valueBuffer: new([]byte)}
+	r := reader{Decoder: d, codec: c, stringCache: make(map[string]string, 64), valueBuffer: new([]byte)}
 	var class string
 	err = r.object(func(name string) (err error) {
 		switch name {
@@ -220,12 +221,15 @@ func (r reader) text() (string, error) {
 	if s, ok := r.stringCache[string(raw)]; ok {
 		return s, nil
 	}
-	var s string
-	if err := json.Unmarshal(raw, &s); err != nil {
+	quoted := string(raw)
+	if raw.Kind() != '"' || strings.Contains(quoted, `\`) {
+		var s string
+		err := json.Unmarshal(raw, &s)
 		return s, err
 	}
+	s := quoted[1 : len(quoted)-1]
 	if len(raw) <= maxCachedString {
-		r.stringCache[string(raw)] = s
+		r.stringCache[quoted] = s
 	}
 	return s, nil
 }
