@@ -4,12 +4,14 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -66,6 +68,9 @@ func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	raw, err := c.res.source.Side.YieldTo(ctx, c.res.budget.Displacing(c.res.connector))
 	if err != nil {
 		return nil, err
+	}
+	if err := sidepool.SetUp(ctx, raw, c.res.source.Dialect.Capabilities().SyncSetup); err != nil {
+		return nil, errors.Join(fmt.Errorf("make a connection wait for the cluster's other nodes: %w", err), raw.Close())
 	}
 	p := &physicalConn{conn: raw, pgx: underlyingPgxConn(raw), opener: c, openedAt: time.Now()}
 	if rationer, ok := raw.(pipeline.Rationer); ok {

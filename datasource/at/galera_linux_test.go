@@ -44,13 +44,15 @@ func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 	require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
 	require.NotContains(t, err.Error(), "XA", "Galera has none")
 
-	// Commits of other nodes may reach this node late, so phase two must wait for them.
+	// Commits of other nodes may reach this node late, so the application and phase two must wait for them.
+	var waits int
+	require.NoError(t, e.db.QueryRowContext(ctx, "SELECT @@wsrep_sync_wait").Scan(&waits))
+	require.Equal(t, 7, waits)
 	pool := e.connector.Resource().PhaseTwo()
 	for range 2 { // the connection that opened the data source, and a new connection
 		c, err := pool.Conn(t.Context())
 		require.NoError(t, err)
 		defer c.Close()
-		var waits int
 		require.NoError(t, c.QueryRowContext(t.Context(), "SELECT @@wsrep_sync_wait").Scan(&waits))
 		require.Equal(t, 7, waits)
 	}

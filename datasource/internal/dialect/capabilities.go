@@ -38,6 +38,8 @@ type Capabilities struct {
 	ExactSavepoints bool
 	// Schemas means that a database may have several schemas, so that the name in a lock key may be qualified.
 	Schemas bool
+	// SyncSetup is the statement that makes a session wait for the commits of a cluster's other nodes, or "" outside of a cluster.
+	SyncSetup string
 	// XA means that the server has a two-phase commit of its own.
 	XA bool
 

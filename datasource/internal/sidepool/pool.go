@@ -33,8 +33,8 @@ type Options struct {
 	// Displaces, if set, is a pool of lower priority. It gives up its connections when the server refuses a connection
 	// for this pool because of its connection limit.
 	Displaces *Pool
-	// AsApplication skips AT's session setup, so that sessions have only the DSN's settings and can run the
-	// application's queries. Their transactions read from a snapshot.
+	// AsApplication skips AT's session setup, so that sessions have the application's settings and can run its
+	// queries. Their transactions read from a snapshot.
 	AsApplication bool
 	// Budget is the data source's share of the database server's connections. Nil
 	// means no limit.
@@ -97,7 +97,7 @@ type connector struct {
 // setupSQL returns the SQL that initializes a new connection, or "" if none is needed.
 func (c connector) setupSQL() string {
 	if c.pool.options.AsApplication {
-		return ""
+		return c.pool.dialect.Capabilities().SyncSetup
 	}
 	return c.pool.dialect.SessionSetup(c.pool.options.Synced)
 }
@@ -111,22 +111,22 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	if err != nil {
 		return conn, err
 	}
-	if c.setupSQL() == "" {
-		return conn, nil
-	}
-	if err := c.runSetup(ctx, conn); err != nil {
+	if err := SetUp(ctx, conn, c.setupSQL()); err != nil {
 		return nil, errors.Join(fmt.Errorf("prepare a connection for phase two: %w", err), conn.Close())
 	}
 	return conn, nil
 }
 
-// runSetup runs the setup SQL on a new connection. It prepares the SQL if the driver cannot run it directly.
-func (c connector) runSetup(ctx context.Context, conn driver.Conn) error {
-	_, err := wrap.ExecText(ctx, conn, c.setupSQL(), nil)
+// SetUp runs a statement on a new connection, unless it is "". It prepares the statement if the driver cannot run it directly.
+func SetUp(ctx context.Context, conn driver.Conn, statement string) error {
+	if statement == "" {
+		return nil
+	}
+	_, err := wrap.ExecText(ctx, conn, statement, nil)
 	if !errors.Is(err, driver.ErrSkip) {
 		return err
 	}
-	stmt, err := wrap.Prepare(ctx, conn, c.setupSQL())
+	stmt, err := wrap.Prepare(ctx, conn, statement)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ const commonName = "jdbc:mysql://bank:3306/bank"
 // cluster is a database with two nodes that accept writes.
 type cluster struct {
 	dsns []string
-	// syncedReads is the DSN parameter that the manual recommends.
+	// syncedReads is the DSN parameter with which the test's own queries wait for the other node.
 	syncedReads string
 }
 
@@ -67,6 +67,7 @@ func TestAReplicationGroupWithTwoWriters(t *testing.T) {
 func (c cluster) test(t *testing.T) {
 	t.Run("one name", func(t *testing.T) { c.transfers(t, commonName, nil) })
 	t.Run("a name for each node", func(t *testing.T) { c.transfers(t, "", []string{"two-names"}) })
+	t.Run("a query waits for a lagging node", c.lag)
 	t.Run("all conflicts with writers at another node are lock conflicts", c.conflicts)
 	for name, statement := range map[string]string{
 		"at COMMIT": "", "at an UPDATE": "UPDATE account SET visits = 1 WHERE id = 1", "at a savepoint": "SAVEPOINT nested",
@@ -77,13 +78,43 @@ func (c cluster) test(t *testing.T) {
 
 func (c cluster) transfers(t *testing.T, resourceID string, hazards []string) {
 	b := c.empty(t)
-	east := b.open("east", datasource.Config{DSN: c.dsns[0] + c.syncedReads, ResourceID: resourceID})
-	west := b.open("west", datasource.Config{DSN: c.dsns[1] + c.syncedReads, ResourceID: resourceID})
+	east := b.open("east", datasource.Config{DSN: c.dsns[0], ResourceID: resourceID})
+	west := b.open("west", datasource.Config{DSN: c.dsns[1], ResourceID: resourceID})
 	require.Equal(t, hazards, b.hazards())
 	b.round(nil, east, west)
 	b.checkBooks(c.dsns...)
 	require.Empty(t, b.failures)
 	require.Equal(t, hazards, b.hazards())
+}
+
+// lag keeps the second node from applying a commit of the first.
+func (c cluster) lag(t *testing.T) {
+	b := c.empty(t)
+	west := b.open("west", datasource.Config{DSN: c.dsns[1]})
+	load := func(ctx context.Context) (balance int, err error) {
+		err = west.tm.Run(ctx, tm.Options{}, func(ctx context.Context) error {
+			return west.db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 1").Scan(&balance)
+		})
+		return balance, err
+	}
+	_, err := load(t.Context()) // This reads the table's definition.
+	require.NoError(t, err)
+	pause, err := b.plain(c.dsns[1]).Conn(t.Context())
+	require.NoError(t, err)
+	defer pause.Close()
+	_, err = pause.ExecContext(t.Context(), "FLUSH TABLES WITH READ LOCK")
+	require.NoError(t, err)
+	b.exec(b.plain(c.dsns[0]), "UPDATE account SET balance = 7 WHERE id = 1")
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	stale, err := load(ctx)
+	assert.Error(t, err, "the query has returned %d", stale)
+	_, err = pause.ExecContext(t.Context(), "UNLOCK TABLES")
+	require.NoError(t, err)
+	balance, err := load(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, 7, balance)
 }
 
 // conflicts makes plain writers at one node race against global transactions at the other. A global transaction can

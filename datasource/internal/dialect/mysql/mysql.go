@@ -120,6 +120,9 @@ func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, vers
 	// primary may accept writes while it still applies the former primary's writes.
 	group, _ := dialect.QueryText(ctx, s, "SELECT @@group_replication_group_name")
 	d.caps.SavepointsHideAborts = group != ""
+	if (isGalera || group != "") && d.syncSettings != "" {
+		d.caps.SyncSetup = "SET" + strings.TrimPrefix(d.syncSettings, ",")
+	}
 
 	// Proxies recognize exactly this spelling, and reply with their own name.
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1")
