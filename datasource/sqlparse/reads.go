@@ -64,6 +64,8 @@ func (r *Reads) OmitCorrelated() {
 		r.Omitted = r.Refusal
 		r.Refusal = nil
 		r.Selects = r.Selects[:1]
+		r.Selects[0].Keys = r.Selects[0].PlainKeys // a locking read must not lock the subqueries' rows either
+		r.Text = r.PlainText
 	}
 }
 

@@ -86,6 +86,8 @@ type Plan struct {
 	Ahead bool
 	// watchesOwnRows is set by WatchOwnRows.
 	watchesOwnRows bool
+	// skipped holds the fingerprints of the rows that the statement's subqueries with SKIP LOCKED exclude.
+	skipped map[uint64]bool
 	// expanded counts the views and WITH queries so far, and followed holds the functions whose tables have been added.
 	expanded int
 	followed []sqlparse.Call
@@ -110,6 +112,9 @@ const (
 	// locked marks a table whose rows the statement changes or locks. Global locks cover the rows that it finds, so only
 	// a version from before a change matters.
 	locked
+	// skipping marks the table of a subquery with SKIP LOCKED whose rows get no global locks. Only the new version of a row
+	// matters, because the subquery may miss any changed row.
+	skipping
 	// constrained marks a table that a foreign key or a unique index checks for a write.
 	constrained
 	// guessed is like constrained, if the written values are unknown.
@@ -161,6 +166,24 @@ func (p *Plan) IgnoreLockedViews() {
 	}
 }
 
+// IgnoreOuterTables removes the tables that the outermost query names, and those that a subquery locks.
+func (p *Plan) IgnoreOuterTables() {
+	for _, o := range p.occurrences {
+		if o.role == locked || slices.Contains(p.Tree.Root.Blocks, o.block) {
+			o.role = joinedOnly
+		}
+	}
+}
+
+// IgnoreOwnTables removes all tables but those behind views and functions.
+func (p *Plan) IgnoreOwnTables() {
+	for _, o := range p.occurrences {
+		if o.item != nil {
+			o.role = joinedOnly
+		}
+	}
+}
+
 // IgnoreReads removes all but the constraints from the plan.
 func (p *Plan) IgnoreReads() {
 	p.IgnoreLocked()
@@ -183,23 +206,6 @@ func (p *Plan) WatchLocked() {
 // WatchOwnRows makes any change matter of the rows that the local transaction has changed too. Call it if the statement returns
 // them before their global locks are held.
 func (p *Plan) WatchOwnRows() { p.watchesOwnRows = true }
-
-// WatchLockedSubqueries treats a subquery with a locking clause like any other, unless it selects the rows that the statement
-// changes. Call it if no global locks cover the subqueries.
-func (p *Plan) WatchLockedSubqueries() {
-	isComputed := func(a sqlparse.Assignment) bool { return countName(a.Value, "select") > 0 }
-	for _, o := range p.occurrences {
-		if o.role != locked || o.block.Kind != sqlparse.Read || slices.Contains(p.Tree.Root.Blocks, o.block) {
-			continue
-		}
-		changesItsRows := func(other *occurrence) bool {
-			return other.isOf(o.Table) && other.block != nil && other.block.Kind != sqlparse.Read && !slices.ContainsFunc(other.block.Set, isComputed)
-		}
-		if !slices.ContainsFunc(p.occurrences, changesItsRows) {
-			o.role = read
-		}
-	}
-}
 
 func (p *Plan) replaceRole(old, replacement role) {
 	for _, o := range p.occurrences {

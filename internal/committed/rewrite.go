@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -291,12 +292,25 @@ func (p *Plan) keepingNames(edits []edit) (aliases []edit) {
 		start, end := item.Offsets()
 		_, isColumn := item.Column()
 		isInside := func(e edit) bool { return start <= e.start && e.end <= end }
-		if item.Alias == "" && !item.Star && !isColumn && slices.ContainsFunc(edits, isInside) {
-			name := strings.ToValidUTF8(item.Text()[:min(end-start, maxName)], "")
+		last := strings.ToLower(item.Text()[max(end-start-3, 0):])
+		mayEndInAlias := strings.ContainsAny(last[max(len(last)-1, 0):], `'"`) || last == "end" // The parser cannot tell these from a value.
+		if item.Alias == "" && !mayEndInAlias && !item.Star && !isColumn && slices.ContainsFunc(edits, isInside) {
+			name := item.Text()
+			if p.Dialect == schema.MySQL {
+				name = strings.Map(toNameCharacter, strings.ToValidUTF8(name[:min(len(name), maxName)], ""))
+			}
 			aliases = append(aliases, edit{end, end, func(b *builder) { b.text(" AS ", b.quote(name)) }})
 		}
 	}
 	return aliases
+}
+
+// toNameCharacter replaces a character of four bytes, as MySQL does in names.
+func toNameCharacter(r rune) rune {
+	if utf8.RuneLen(r) == 4 {
+		return '?'
+	}
+	return r
 }
 
 // replacement describes the subquery that stands for one occurrence.

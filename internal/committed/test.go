@@ -75,7 +75,7 @@ func (p *Plan) Test(changes Changes, own Own, db Database) Matches {
 // changed, because the row's global lock covers it.
 func (p *Plan) versionsOf(o *occurrence, changes []BranchChange, own Own) (versions []version) {
 	covered := map[uint64]bool{}
-	if o.role != read {
+	if o.role != read && o.role != skipping {
 		for _, c := range own(o.Table) {
 			covered[c.Row] = c.Row != 0
 		}
@@ -94,7 +94,10 @@ func (p *Plan) versionsOf(o *occurrence, changes []BranchChange, own Own) (versi
 		if !isWatched && (covered[c.Row] || !c.affects(o.Table, isUsed)) {
 			continue
 		}
-		if c.Before != nil {
+		if o.role == skipping && p.skipped[c.Row] {
+			continue
+		}
+		if c.Before != nil && o.role != skipping {
 			versions = append(versions, version{c, true})
 		}
 		if c.After != nil && (o.role != locked || willLock || isWatched) {

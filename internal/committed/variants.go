@@ -1,6 +1,8 @@
 package committed
 
 import (
+	"slices"
+
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -23,9 +25,47 @@ func RowsOf(t *schema.Table, img image.Image) []TableRow {
 	return rows
 }
 
+// WatchSkippingSubqueries makes the changed rows matter that a subquery with SKIP LOCKED may select, unless the statement changes
+// the selected rows, whose global locks then cover them. skipped is from WithoutHeldRows. It reports whether there is such a subquery.
+func (p *Plan) WatchSkippingSubqueries(skipped map[uint64]bool) (found bool) {
+	p.skipped = skipped
+	for _, o := range p.occurrences {
+		if o.role != locked || o.block.Kind != sqlparse.Read || slices.Contains(p.Tree.Root.Blocks, o.block) {
+			continue
+		}
+		if !slices.ContainsFunc(p.occurrences, o.selectsRowsFor) {
+			o.role, found = skipping, true
+		}
+	}
+	return found
+}
+
+// selectsRowsFor reports whether the subquery of o returns the keys by which a write finds its rows of the same table.
+func (o *occurrence) selectsRowsFor(write *occurrence) bool {
+	if !write.isOf(o.Table) || write.block == nil || write.block.Kind == sqlparse.Read {
+		return false
+	}
+	usesKey := func(e sqlparse.Expression) bool {
+		return countName(e, "ctid") > 0 || slices.ContainsFunc(o.Table.PrimaryKey, func(name string) bool { return countName(e, name) > 0 })
+	}
+	joinsByKey := func(e sqlparse.Expression) bool {
+		comparison, ok := e.Comparison()
+		return usesKey(e) && (!ok || comparison.Values == nil)
+	}
+	at, _ := o.item.Reference.Offsets()
+	hasSubquery := func(a sqlparse.Assignment) bool { start, end := a.Value.Offsets(); return start <= at && at < end }
+	conditions := slices.Clone(write.block.Where)
+	for _, item := range write.block.From {
+		conditions = append(conditions, item.On...)
+	}
+	return slices.ContainsFunc(o.block.List, func(item sqlparse.ListItem) bool { return item.Star || usesKey(item.Expression) }) &&
+		slices.ContainsFunc(conditions, joinsByKey) && !slices.ContainsFunc(write.block.Set, hasSubquery)
+}
+
 // WithoutHeldRows returns the statement with conditions that make its blocks with SKIP LOCKED skip the changed rows that they
-// would find, and the rows in held. ok is false if there are none. m must be from a test after WatchLocked.
-func (p *Plan) WithoutHeldRows(m Matches, held []TableRow) (_ Query, ok bool) {
+// would find, and the rows in held. skipped has the fingerprints of all these rows. m must be from a test after WatchLocked.
+func (p *Plan) WithoutHeldRows(m Matches, held []TableRow) (_ Query, skipped map[uint64]bool) {
+	skipped = map[uint64]bool{}
 	byBlock := map[*sqlparse.QueryBlock][]*replacement{}
 	for _, o := range p.occurrences {
 		if o.item == nil || o.role == witness || !o.item.Locked || o.block.Lock.Wait != sqlparse.SkipLocked || len(o.Table.PrimaryKey) == 0 {
@@ -44,13 +84,16 @@ func (p *Plan) WithoutHeldRows(m Matches, held []TableRow) (_ Query, ok bool) {
 		}
 		if r := (&replacement{Plan: p, occurrence: o}); len(rows) > 0 && r.collect(rows) == nil {
 			byBlock[o.block] = append(byBlock[o.block], r)
+			for _, row := range rows {
+				skipped[image.RowFingerprint(o.Table, row.key)] = true
+			}
 		}
 	}
 	var edits []edit
 	for block, replacements := range byBlock {
 		edits = append(edits, excluding(block, replacements...)...)
 	}
-	return p.apply(edits), len(edits) > 0
+	return p.apply(edits), skipped
 }
 
 // QueryOfReturning returns a query with the RETURNING list of an UPDATE, for some of the rows of its table.

@@ -48,7 +48,7 @@ func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 		}
 	}
 	// The rows of a correlated subquery stay unlisted, but those of the outer query need not.
-	if !c.source.LockReads && (st.Kind == sqlparse.Read || st.Kind == sqlparse.SelectForUpdate) && st.Reads != nil && !st.NestedLock {
+	if !c.source.LockReads && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
 		st.Reads.OmitCorrelated()
 	}
 	return st, nil

@@ -3,7 +3,6 @@ package exec
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
@@ -15,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/internal/committed"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/rm"
 )
 
 // SKIP LOCKED skips the rows that the database has locked. But after a local commit, a row has only a global lock, as has a job
@@ -38,8 +38,6 @@ type skipping struct {
 	held   []committed.TableRow
 	isHeld map[uint64]bool
 	futile int
-	// deadline ends the skipping, which needs an attempt for each few rows that were only locked.
-	deadline time.Time
 }
 
 func (k *skipping) appliesTo(call strategy.Call) bool {
@@ -54,6 +52,12 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	if err == nil && canUndo && len(s.step.Changes()) > 0 { // A write would notice the conflict only at COMMIT.
 		err = t.locks.CheckFree(ctx, s.step.Matched())
 	}
+	if err == nil && canUndo && k.first == nil {
+		var met bool
+		if met, err = t.answers.MayHaveMetHeldRows(ctx, s.step); met {
+			err = rm.ErrLockConflict
+		}
+	}
 	isSerializationFailure := sqlerr.SQLState(err) != ""
 	if !rowlock.IsHolder(err) || isSerializationFailure || !canUndo || t.state.Failed() {
 		return err
@@ -64,7 +68,7 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	}
 
 	if k.first == nil {
-		k.first, k.isHeld, k.deadline = s.step, map[uint64]bool{}, time.Now().Add(t.conn.source.LockWait)
+		k.first, k.isHeld = s.step, map[uint64]bool{}
 	}
 	found = slices.DeleteFunc(found, func(r committed.TableRow) bool { return k.isHeld[image.RowFingerprint(r.Table, r.Row)] })
 	held, err := s.heldAmong(ctx, found[:min(len(found), maxSkippedRows-len(k.held))])
@@ -75,15 +79,13 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 		k.held = append(k.held, r)
 		k.isHeld[image.RowFingerprint(r.Table, r.Row)] = true
 	}
-	query, ok, err := t.answers.WithoutHeldRows(ctx, k.first, k.held)
+	query, skipped, err := t.answers.WithoutHeldRows(ctx, k.first, k.held)
 	switch {
 	case err != nil:
 		return err
-	case !ok: // The holder has just ended, or no condition can exclude its row.
+	case len(skipped) == 0: // The holder has just ended, or no condition can exclude its row.
 		k.futile += maxFutileSkips / 2
 		return retry.ReadAgain
-	case time.Now().After(k.deadline):
-		k.futile = maxFutileSkips
 	case len(held) == 0:
 		k.futile++
 	}
@@ -93,7 +95,7 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	}
 	parsed.Reads.Summary = call.Request.Parsed.Reads.Summary
 	call.Request = Request{SQL: query.SQL, Args: query.Args, Query: call.Request.Query, Parsed: parsed}
-	call.Args = query.Args
+	call.Args, call.Skipped = query.Args, skipped
 	return retry.ReadAgain
 }
 

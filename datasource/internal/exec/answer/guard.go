@@ -48,6 +48,8 @@ type guard struct {
 	scannedAt int64
 	// isRisky is set if the statement is likely enough to meet a rollback that it should get a savepoint.
 	isRisky bool
+	// hasSkippingSubquery is the result of committed.Plan.WatchSkippingSubqueries.
+	hasSkippingSubquery bool
 	// inSegment is set if the caller tests the constraints on the changed rows. sawWriters is set if a test has listed any.
 	inSegment, sawWriters bool
 }
@@ -105,7 +107,7 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 	listsWriters := a.changes.ListsWriters() && (s.Facts.Shape == read.NoQuery || s.Facts.Coordinator == read.ListsWriters)
 	if g.conditions != nil && (waits || !listsWriters) {
 		if view := a.viewOf(ctx, s, time.Now(), true /* forConditions */); view.Access != undecided.SameRows || !a.conn.Caps.RowLocks {
-			g.conditions.Plan.Ahead = !s.ForeseesLocks()
+			g.conditions.Plan.Ahead = s.MayLockUnforeseenRows()
 			err = a.awaitAhead(ctx, g.conditions, view.Now(), waits)
 			g.conditions.Plan.Ahead = false
 		}
@@ -165,7 +167,7 @@ func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections
 	}
 	skipsLocked := s.Statement.Reads != nil && s.Statement.Reads.SkipsLocked
 	if skipsLocked {
-		p.WatchLockedSubqueries()
+		a.guard.hasSkippingSubquery = p.WatchSkippingSubqueries(s.Skipped)
 	}
 	if named && plan.Writes(s.Statement) || skipsLocked {
 		p.IgnoreLocked()
@@ -352,25 +354,34 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 	if err != nil || g.conditions == nil {
 		return all, err
 	}
-	found, err := a.findInSubqueries(ctx, s)
+	found, err := a.findInSnapshot(ctx, s)
 	if found != nil && !found.Clean() {
 		all = append(all, found)
 	}
 	return all, err
 }
 
-// findInSubqueries returns the changes that a locking read has seen in InnoDB's snapshot, or nil. Its own tables show their latest
-// rows, but a subquery without a lock shows the snapshot, which may hold a change that has since been rolled back.
-func (a *Checker) findInSubqueries(ctx context.Context, s *strategy.Step) (*undecided.Findings, error) {
+// findInSnapshot returns the changes that a locking read has seen in InnoDB's snapshot, or nil. Its locked tables show their latest
+// rows. But a subquery, a view or a function may show the snapshot, with a change that has since been rolled back.
+func (a *Checker) findInSnapshot(ctx context.Context, s *strategy.Step) (*undecided.Findings, error) {
 	reads := s.Statement.Reads
-	if s.Facts.View != read.InnoDBSnapshot || s.Facts.Transaction != read.Used || s.ListsRows() || reads.Lock == "" || len(reads.Selects) < 2 {
+	if s.Facts.View != read.InnoDBSnapshot || s.Facts.Transaction != read.Used || plan.Writes(s.Statement) || reads.Lock == "" && reads.Omitted == nil {
 		return nil, nil
 	}
 	p, err := a.analyze(s, a.tx.Catalog(ctx))
 	if err != nil {
 		return nil, err
 	}
-	p.IgnoreLocked()
+	p.IgnoreOuterTables()
+	if s.ListsRows() {
+		p.IgnoreLockedViews()
+	}
+	if s.ListsRows() && reads.Omitted == nil && !s.LeavesReadTablesUnlocked() { // AT has added locks to the subqueries.
+		p.IgnoreOwnTables()
+	}
+	if p.Empty() {
+		return nil, nil
+	}
 	view := undecided.View{From: a.tx.Began(), To: cmp.Or(a.conn.SnapshotBy(), time.Now()), Access: undecided.SameRows, InTransaction: true}
 	return a.newSearch(ctx, s, p).Find(ctx, view, nil)
 }

@@ -17,11 +17,11 @@ import (
 // This file serves two kinds of statement that meet undecided changes all the time, and must not wait for them.
 
 // WithoutHeldRows returns a statement with SKIP LOCKED in a form that also skips the rows that other transactions have changed,
-// and those in held. ok is false if it would find none of them.
-func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step, held []committed.TableRow) (_ committed.Query, ok bool, _ error) {
+// and those in held. skipped has the fingerprints of those that it would otherwise find.
+func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step, held []committed.TableRow) (_ committed.Query, skipped map[uint64]bool, _ error) {
 	p, err := a.analyze(s, a.tx.Catalog(ctx))
 	if err != nil {
-		return committed.Query{}, false, err
+		return committed.Query{}, nil, err
 	}
 	p.WatchLocked()
 	search := a.newSearch(ctx, s, p)
@@ -29,10 +29,21 @@ func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step, held []
 	search.Ignores = []ext.WriterState{ext.WriterCommitted, ext.WriterUndone}
 	found, err := search.Find(ctx, a.viewOf(ctx, s, time.Now(), false /* forConditions */).Now(), nil)
 	if err != nil {
-		return committed.Query{}, false, err
+		return committed.Query{}, nil, err
 	}
-	q, ok := found.WithoutHeldRows(held)
-	return q, ok, nil
+	q, skipped := found.WithoutHeldRows(held)
+	return q, skipped, nil
+}
+
+// MayHaveMetHeldRows reports whether a subquery with SKIP LOCKED may have selected changed rows, on which it takes no global
+// locks that would show that.
+func (a *Checker) MayHaveMetHeldRows(ctx context.Context, s *strategy.Step) (bool, error) {
+	g := &a.guard
+	if g.step != s || g.conditions == nil || !g.hasSkippingSubquery {
+		return false, nil
+	}
+	_, skipped, err := a.WithoutHeldRows(ctx, s, nil)
+	return len(skipped) > 0, err
 }
 
 // AddBackDebits corrects the result of a debit whose RETURNING clause has a counter, which includes the pending debits of other

@@ -172,12 +172,9 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *readLocks, clause str
 // table without a primary key, because such rows have no lock keys.
 func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error) {
 	selects := s.Statement.Reads.Selects
-	if s.Statement.Reads.Omitted != nil || s.LeavesReadTablesUnlocked() {
+	if s.LeavesReadTablesUnlocked() {
 		selects = []sqlparse.Select{selects[0]}
-		// Subqueries without global locks need database locks only to avoid a snapshot, which may hold an undone change.
-		if s.Facts.View != read.InnoDBSnapshot {
-			selects[0].Keys = selects[0].PlainKeys
-		}
+		selects[0].Keys = selects[0].PlainKeys
 	}
 	for _, sel := range selects {
 		selection, err := s.planSelection(ctx, sel)

@@ -64,11 +64,12 @@ func (s *Step) PeekableTargets() (targets []plan.Target) {
 	return targets
 }
 
-// ForeseesLocks reports whether the statement can queue for all the rows that it will lock exclusively. That excludes a
-// join, and a statement without a PeekQuery, such as one that calls a function.
-func (s *Step) ForeseesLocks() bool {
+// MayLockUnforeseenRows reports whether the statement may lock any row that passes its conditions, without having queued for it.
+// That is so for a join, and for a write without a PeekQuery, such as one that calls a function. A debit shares its rows.
+func (s *Step) MayLockUnforeseenRows() bool {
+	st := s.Statement
 	debits, _ := s.Debit()
-	return debits || s.Statement.Joined == nil && len(s.PeekableTargets()) > 0
+	return st.Joined != nil || st.Wrapped != nil || plan.Writes(st) && st.Limit.SQL == "" && !debits && len(s.PeekableTargets()) == 0
 }
 
 // DecodePeek decodes the result of a PeekQuery. The requested columns are the last columns of each row.

@@ -39,6 +39,8 @@ type Call struct {
 	// Facts describes the statement's reads, and Reading is the decision for this attempt.
 	Facts   read.Facts
 	Reading read.Decision
+	// Skipped holds the fingerprints of the rows that AT has excluded from a statement with SKIP LOCKED.
+	Skipped map[uint64]bool
 }
 
 // Step holds the plan and the working state of one statement during one attempt to run it. The executor creates it with
@@ -49,6 +51,7 @@ type Step struct {
 	Request session.Request
 	Facts   read.Facts
 	Reading read.Decision
+	Skipped map[uint64]bool
 	// Reader reads images. Its queries also carry the session's deferred BEGIN and schema checks.
 	Reader rowread.Reader
 	// Began is the time at which the statement started to run.
@@ -112,6 +115,7 @@ func NewStep(env Env, call Call) *Step {
 		Request:  call.Request,
 		Facts:    call.Facts,
 		Reading:  call.Reading,
+		Skipped:  call.Skipped,
 		Began:    time.Now(),
 		fetch:    call.Fetch,
 		dialect:  env.Session.Dialect,

@@ -101,6 +101,6 @@ func (f *Findings) ConfirmsRewrite(ctx context.Context, v View, reply *Reply) (b
 }
 
 // WithoutHeldRows is like committed.Plan.WithoutHeldRows.
-func (f *Findings) WithoutHeldRows(held []committed.TableRow) (committed.Query, bool) {
+func (f *Findings) WithoutHeldRows(held []committed.TableRow) (_ committed.Query, skipped map[uint64]bool) {
 	return f.search.Plan.WithoutHeldRows(f.matches, held)
 }
