@@ -224,9 +224,6 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 			require.NoError(t, query(t.Context()))
 			return inAutocommit("UPDATE account SET n = n - 1 WHERE id = 3")(ctx, b.db)
 		},
-		"an unlocked subquery": func(ctx context.Context) error {
-			return inAutocommit("SELECT n FROM account a WHERE EXISTS (SELECT 1 FROM owner WHERE id = a.id) FOR UPDATE")(ctx, b.db)
-		},
 		"no reply": func(ctx context.Context) error {
 			carry.Pairs(ctx)
 			return nil
@@ -244,6 +241,15 @@ func TestRepeatableReadIsNeverWeakened(t *testing.T) {
 	assert.NoError(t, b.repeatably(t, 0, join))
 	assert.ErrorIs(t, b.tm.Run(t.Context(), tm.Options{}, join), tm.ErrCannotValidate)
 	assert.ErrorIs(t, b.tm.Run(t.Context(), tm.Options{RepeatableRead: true, Propagation: tm.Supports}, query), tm.ErrCannotValidate)
+}
+
+// A query with side effects is kept repeatable by locks, which would not cover its correlated subquery.
+func TestRepeatableReadRefusesAnUnlockedSubquery(t *testing.T) {
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b.useDefaults(t)
+	run(t.Context(), t, b.plain, "CREATE SEQUENCE ticket")
+	query := inAutocommit("SELECT nextval('ticket') FROM account a WHERE EXISTS (SELECT 1 FROM owner WHERE id = a.id)")
+	assert.ErrorIs(t, b.repeatably(t, 0, func(ctx context.Context) error { return query(ctx, b.db) }), tm.ErrCannotValidate)
 }
 
 func TestRepeatableReadRefusesQueriesUnderXA(t *testing.T) {

@@ -54,7 +54,8 @@ func (s *statement) skipHeldRows(ctx context.Context, a *attempt.Attempt, k *ski
 	}
 	if err == nil && canUndo && k.first == nil {
 		var met bool
-		if met, err = t.answers.MayHaveMetHeldRows(ctx, s.step); met {
+		met, err = t.answers.MayHaveMetHeldRows(ctx, s.step)
+		if met {
 			err = rm.ErrLockConflict
 		}
 	}
