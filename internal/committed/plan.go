@@ -166,7 +166,7 @@ func (p *Plan) IgnoreLockedViews() {
 	}
 }
 
-// IgnoreOuterTables removes the tables that the outermost query names, and those that a subquery locks.
+// IgnoreOuterTables removes the outermost query's tables and all locked tables from the plan.
 func (p *Plan) IgnoreOuterTables() {
 	for _, o := range p.occurrences {
 		if o.role == locked || slices.Contains(p.Tree.Root.Blocks, o.block) {

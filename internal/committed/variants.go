@@ -25,8 +25,8 @@ func RowsOf(t *schema.Table, img image.Image) []TableRow {
 	return rows
 }
 
-// WatchSkippingSubqueries makes the changed rows matter that a subquery with SKIP LOCKED may select, unless the statement changes
-// the selected rows, whose global locks then cover them. skipped is from WithoutHeldRows. It reports whether there is such a subquery.
+// WatchSkippingSubqueries gives the role skipping to the tables of SKIP LOCKED subqueries, and reports whether it found any. It
+// omits a subquery that selects the rows of a write, because global locks cover those rows. skipped is from WithoutHeldRows.
 func (p *Plan) WatchSkippingSubqueries(skipped map[uint64]bool) (found bool) {
 	p.skipped = skipped
 	for _, o := range p.occurrences {

@@ -17,7 +17,7 @@ import (
 // This file serves two kinds of statement that meet undecided changes all the time, and must not wait for them.
 
 // WithoutHeldRows returns a statement with SKIP LOCKED in a form that also skips the rows that other transactions have changed,
-// and those in held. skipped has the fingerprints of those that it would otherwise find.
+// and the rows in held. skipped has the fingerprints of the excluded rows.
 func (a *Checker) WithoutHeldRows(ctx context.Context, s *strategy.Step, held []committed.TableRow) (_ committed.Query, skipped map[uint64]bool, _ error) {
 	p, err := a.analyze(s, a.tx.Catalog(ctx))
 	if err != nil {

@@ -65,7 +65,7 @@ func (s *Step) PeekableTargets() (targets []plan.Target) {
 }
 
 // MayLockUnforeseenRows reports whether the statement may lock any row that passes its conditions, without having queued for it.
-// That is so for a join, and for a write without a PeekQuery, such as one that calls a function. A debit shares its rows.
+// That is true of joins, and of writes that have no PeekQuery and no LIMIT. Debits are exempt, because they share their rows.
 func (s *Step) MayLockUnforeseenRows() bool {
 	st := s.Statement
 	debits, _ := s.Debit()
