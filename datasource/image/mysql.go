@@ -119,6 +119,9 @@ func (m mysqlDatabase) asStored(c schema.Column, v any, n int) (string, any) {
 			v = m.keyArg(c, stored)
 		}
 	}
+	if text, _ := v.(string); c.NarrowCharset(text) != "" {
+		return "CONVERT(CONCAT(?) USING " + c.NarrowCharset(text) + ") COLLATE " + c.NarrowCollation, v
+	}
 	return m.keyPlaceholder(c, n), v
 }
 

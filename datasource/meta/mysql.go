@@ -194,6 +194,9 @@ func readMySQLColumns(ctx context.Context, conn noLimitQueryer, n tableName) ([]
 			CaseInsensitive: strings.HasSuffix(r.text(5), "_ci"),
 			Opaque:          !strings.Contains(r.text(6), "select"),
 		}
+		if collation := r.text(5); collation != "binary" && !strings.HasPrefix(collation, "utf8mb4") {
+			c.NarrowCollation = collation
+		}
 		columns = append(columns, c)
 		if hasDefault := row[7] != nil; hasDefault {
 			if sql, needed := mysqlDefaultSQL(c, defaultText, extra, mariaDB); needed {

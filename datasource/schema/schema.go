@@ -10,6 +10,7 @@ package schema
 import (
 	"strconv"
 	"strings"
+	"unicode"
 )
 
 // Dialect identifies the variant of SQL that a database uses.
@@ -342,6 +343,22 @@ type Column struct {
 	Stamped bool
 	// CaseInsensitive is set if the column's collation ignores case, so that equal keys may be spelled differently.
 	CaseInsensitive bool
+	// NarrowCollation is the collation of a MySQL column whose character set is not utf8mb4.
+	NarrowCollation string
+}
+
+// NarrowCharset returns the column's character set if that may lack a character of the text, and otherwise "". INSERT IGNORE
+// stores a question mark for such a character.
+func (c Column) NarrowCharset(text string) string {
+	charset, _, _ := strings.Cut(c.NarrowCollation, "_")
+	highest := rune(unicode.MaxASCII)
+	if strings.HasPrefix(charset, "utf8") {
+		highest = 0xFFFF
+	}
+	if charset == "" || !strings.ContainsFunc(text, func(r rune) bool { return r > highest }) {
+		return ""
+	}
+	return charset
 }
 
 // Equals returns the SQL operator that tests values of the column for equality, with a space on each side.

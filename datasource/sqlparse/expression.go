@@ -372,6 +372,12 @@ func (e Expression) SemiJoin() (column Term, query *Compound) {
 	return column, t.compound(t.inside(open))
 }
 
+// TestsMembership reports whether the expression begins with "column IN".
+func (e Expression) TestsMembership() bool {
+	_, end := e.tree.columnAt(e.from, e.span)
+	return end > e.from && e.tree.src.word(end, "IN")
+}
+
 // IsProposedValueOf reports whether the expression is the value that an upsert would have inserted into a column.
 func (e Expression) IsProposedValueOf(column string) bool {
 	if e.to-e.from == 4 && e.tree.src.word(e.from, "VALUES") && e.tree.src.punct(e.from+1, '(') {

@@ -19,6 +19,7 @@ import (
 // them.
 var postgres = dialect{
 	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true, typedArguments: true,
+	typedLiterals: true,
 	scanByFirstByte: map[byte]func(*scanner) error{
 		'\'': quotedScanner(tokenString, '\''), '"': quotedScanner(tokenQuoted, '"'), '$': postgresDollar,
 		'B': postgresString, 'b': postgresString, 'E': postgresString, 'e': postgresString, 'N': postgresString,

@@ -379,10 +379,23 @@ func (t *Tree) selectList(b *QueryBlock, p span) {
 		case isName && last > part.from && t.endsOperand(last-1) && !t.isReserved(last):
 			item.Alias = name
 			part.to--
+		case last > part.from && t.endsInRareAlias(part):
+			item.Alias = strings.Trim(s.text(last), `'"`)
+			part.to--
 		}
 		item.Expression = t.expression(part)
 		b.List = append(b.List, item)
 	}
+}
+
+// endsInRareAlias reports whether an item of a select list ends in an alias that could be a part of its value: a string, or END.
+func (t *Tree) endsInRareAlias(item span) bool {
+	s, last := t.src, item.to-1
+	if s.word(last, "END") {
+		return t.find(item, func(i int) bool { return s.word(i, "CASE") }) >= item.to && t.endsOperand(last-1)
+	}
+	mayPrefixString := s.tokens[last-1].kind == tokenString || s.tokens[last-1].kind == tokenWord && !s.word(last-1, "END")
+	return !s.typedLiterals && s.tokens[last].kind == tokenString && !mayPrefixString && t.endsOperand(last-1)
 }
 
 // noteCombining sets b.Combines and b.Ranks from the tokens of the query block p.

@@ -145,7 +145,13 @@ func (p *Plan) noteConstants(c *condition, operator string, values []sqlparse.Va
 	for i, v := range values {
 		constants[i] = p.constant(v)
 	}
-	c.integers = integerTestOf(operator, constants)
+	isOID := func(used column) bool {
+		definition, _ := used.of.Table.Column(used.name)
+		return definition.DatabaseType == "oid"
+	}
+	if !slices.ContainsFunc(c.columns, isOID) { // An oid takes -1 for 4294967295.
+		c.integers = integerTestOf(operator, constants)
+	}
 	isOther := func(v any) bool { _, isText := v.(string); return !isText }
 	c.comparesWithText = operator == "=" && len(constants) > 0 && !slices.ContainsFunc(constants, isOther)
 }

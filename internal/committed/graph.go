@@ -343,9 +343,12 @@ func (p *Plan) addBlock(b *sqlparse.QueryBlock, outer *scope, g *group) (*scope,
 	}
 	conditions := slices.Clone(g.conditions[len(g.conditions)-len(b.Where):])
 	for _, sub := range b.Subqueries {
-		if _, err := p.addCompound(sub, s, &group{parent: g}); err != nil {
+		inner := &group{parent: g}
+		result, err := p.addCompound(sub, s, inner)
+		if err != nil {
 			return nil, err
 		}
+		correlate(b, s, sub, result, inner)
 	}
 	for i, c := range conditions {
 		if err := p.addWitness(c, b.Where[i], s); err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // A test leaves out the conditions that it cannot evaluate on images. If such a condition is a statement's only one, it would
-// wait for a whole table. This file finds a substitute for three common kinds.
+// wait for a whole table. This file finds a substitute for the common kinds.
 
 // addWitness narrows a condition such as "id IN (SELECT …)", which holds only for a row with a partner in the subquery's
 // tables. It adds these tables a second time, as a join. Their first occurrences must stay apart from it, because with a LIMIT,
@@ -38,6 +38,27 @@ func (p *Plan) addWitness(c *condition, e sqlparse.Expression, s *scope) error {
 		}
 	}
 	return nil
+}
+
+// correlate treats a condition "column IN (subquery)" of the block b like EXISTS, so that a row of the subquery matters only if
+// it has a partner in b. result and g are the subquery's columns and group.
+func correlate(b *sqlparse.QueryBlock, s *scope, sub *sqlparse.Compound, result *source, g *group) {
+	if result.incomplete || len(result.columns) != 1 || len(sub.Blocks[0].List) != 1 {
+		return
+	}
+	at, _ := sub.Blocks[0].List[0].Offsets()
+	for _, e := range b.Where {
+		outer, query := e.SemiJoin()
+		if query == nil || outer.Column == "" || !e.TestsMembership() || len(query.Blocks) != 1 || len(query.Blocks[0].List) != 1 {
+			continue
+		}
+		start, _ := query.Blocks[0].List[0].Offsets()
+		if left, found := s.resolve(outer); found && start == at {
+			for _, right := range result.columns {
+				g.add(equality(left, right))
+			}
+		}
+	}
 }
 
 // isConstant reports whether a test can repeat an item that has added no table, as the values of a bulk update. It

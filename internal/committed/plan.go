@@ -278,6 +278,11 @@ func (p *Plan) IsOnlyOuter(t *schema.Table) bool {
 	return !slices.ContainsFunc(p.occurrences, func(o *occurrence) bool { return o.isOf(t) && !slices.Contains(p.Tree.Root.Blocks, o.block) })
 }
 
+// IsOnlyLocked reports whether the statement locks all rows that it reads from the table.
+func (p *Plan) IsOnlyLocked(t *schema.Table) bool {
+	return !slices.ContainsFunc(p.occurrences, func(o *occurrence) bool { return o.isOf(t) && o.role == read && !o.inLockedView })
+}
+
 // isOf reports whether o is a use of the table, or of another one with the same locks.
 func (o *occurrence) isOf(t *schema.Table) bool {
 	return o.Table == t || o.Table != nil && LockName(o.Table) == LockName(t)

@@ -292,9 +292,7 @@ func (p *Plan) keepingNames(edits []edit) (aliases []edit) {
 		start, end := item.Offsets()
 		_, isColumn := item.Column()
 		isInside := func(e edit) bool { return start <= e.start && e.end <= end }
-		last := strings.ToLower(item.Text()[max(end-start-3, 0):])
-		mayEndInAlias := strings.ContainsAny(last[max(len(last)-1, 0):], `'"`) || last == "end" // The parser cannot tell these from a value.
-		if item.Alias == "" && !mayEndInAlias && !item.Star && !isColumn && slices.ContainsFunc(edits, isInside) {
+		if item.Alias == "" && !item.Star && !isColumn && slices.ContainsFunc(edits, isInside) {
 			name := item.Text()
 			if p.Dialect == schema.MySQL {
 				name = strings.Map(toNameCharacter, strings.ToValidUTF8(name[:min(len(name), maxName)], ""))
@@ -417,6 +415,8 @@ func (r *replacement) check() error {
 		return cannotRewrite("images would bypass the row-level security of %s", t.Name)
 	case r.item.Modified || r.item.Renamed:
 		return cannotRewrite("table %s has a hint or another option", t.Name)
+	case r.Dialect == schema.MySQL && r.text.mentions("against"): // MariaDB would search the subquery by other rules.
+		return cannotRewrite("a subquery has no full-text index")
 	case r.Dialect == schema.SQLite && (r.text.mentions("rowid") || r.text.mentions("_rowid_") || r.text.mentions("oid")):
 		return cannotRewrite("a subquery has no rowid")
 	}

@@ -2,6 +2,7 @@ package committed
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -50,7 +51,7 @@ func (o *occurrence) selectsRowsFor(write *occurrence) bool {
 	}
 	joinsByKey := func(e sqlparse.Expression) bool {
 		comparison, ok := e.Comparison()
-		return usesKey(e) && (!ok || comparison.Values == nil)
+		return write.comparesKey(e) && (!ok || comparison.Values == nil)
 	}
 	at, _ := o.item.Reference.Offsets()
 	hasSubquery := func(a sqlparse.Assignment) bool { start, end := a.Value.Offsets(); return start <= at && at < end }
@@ -60,6 +61,20 @@ func (o *occurrence) selectsRowsFor(write *occurrence) bool {
 	}
 	return slices.ContainsFunc(o.block.List, func(item sqlparse.ListItem) bool { return item.Star || usesKey(item.Expression) }) &&
 		slices.ContainsFunc(conditions, joinsByKey) && !slices.ContainsFunc(write.block.Set, hasSubquery)
+}
+
+// comparesKey reports whether a condition names the key of o before any subquery.
+func (o *occurrence) comparesKey(e sqlparse.Expression) bool {
+	for _, term := range e.Terms() {
+		isKey := o.Table.IsKey(term.Column) || strings.EqualFold(term.Column, "ctid")
+		switch {
+		case strings.EqualFold(term.Text, "SELECT"):
+			return false
+		case isKey && (term.Qualifier == "" || strings.EqualFold(term.Qualifier, o.item.Qualifier())):
+			return true
+		}
+	}
+	return false
 }
 
 // WithoutHeldRows returns the statement with conditions that make its blocks with SKIP LOCKED skip the changed rows that they

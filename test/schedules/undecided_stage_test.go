@@ -94,7 +94,11 @@ func newStage(t *testing.T, srv *server, dsn, coordinatorAddress string, p *topi
 	for _, statement := range p.values("schema") {
 		s.exec(s.withRole(statement))
 	}
-	s.source(sourceKey{service: "a"}) // creates undo_log
+	// This creates undo_log. Until its first scan, the coordinator also counts rolled-back changes against a save.
+	a := s.source(sourceKey{service: "a"})
+	require.NoError(t, a.app.Run(t.Context(), "first scan", func(ctx context.Context) error {
+		return a.db.QueryRowContext(ctx, "SELECT n FROM ledger UNION SELECT 0").Scan(new(int))
+	}))
 	return s
 }
 

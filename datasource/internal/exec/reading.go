@@ -188,7 +188,10 @@ func (s *statement) closeAfter(err error) error {
 func (s *statement) guard(ctx context.Context, a *attempt.Attempt, r *reading) (obstacle, err error) {
 	t := s.tx
 	if !s.step.ListsRows() {
-		return nil, s.planAndRun(ctx)
+		if err := s.planAndRun(ctx); err != nil {
+			return nil, err
+		}
+		return nil, s.keepOwnRows(ctx)
 	}
 	if s.step.Facts.View == read.Snapshot && t.state.Restartable() && t.conn.caps.RowLocks && !r.restarted {
 		// Asking for the isolation level has started the snapshot, which must start after the wait for rows.
@@ -221,9 +224,23 @@ func (s *statement) guard(ctx context.Context, a *attempt.Attempt, r *reading) (
 	}
 	t.conn.source.reloadedQueries.swap(s.step.Statement.Reads.Summary, false)
 	if t.conn.source.CommittedReads && s.step.Statement.Reads.Lock != "" {
-		return nil, t.answers.SupersedeReads(ctx, s.step)
+		s.recordValues = func() error { return t.answers.SupersedeReads(ctx, s.step, s.step.Selections...) }
 	}
 	return nil, nil
+}
+
+// keepOwnRows takes global locks on the rows of a locking clause, if AT cannot list all rows that the query reads.
+func (s *statement) keepOwnRows(ctx context.Context) error {
+	t, step := s.tx, s.step
+	if step.OwnRows == nil || !step.Facts.MayLock || step.Facts.ReadOnly {
+		return nil
+	}
+	err := t.locks.Acquire(ctx, t.locks.NotHeld(step.Matched()))
+	if errors.Is(err, rm.ErrNotActive) { // No save can follow.
+		return nil
+	}
+	s.recordValues = func() error { return t.answers.SupersedeReads(ctx, step, step.OwnRows) }
+	return err
 }
 
 // lockReads plans the statement's queries, and locks their rows; see strategy.Step.LockReads.

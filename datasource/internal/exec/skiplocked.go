@@ -115,7 +115,11 @@ func (s *statement) discard(ctx context.Context, a *attempt.Attempt) (err error)
 
 // foundRows returns the rows that an attempt has read with locks, or has updated or deleted.
 func foundRows(step *strategy.Step) (all []committed.TableRow) {
-	for _, sel := range step.Selections {
+	selections := step.Selections
+	if step.OwnRows != nil {
+		selections = []*strategy.Selection{step.OwnRows}
+	}
+	for _, sel := range selections {
 		for i, rows := range sel.Rows {
 			all = append(all, committed.RowsOf(sel.Targets[i].Table, rows)...)
 		}

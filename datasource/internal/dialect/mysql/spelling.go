@@ -59,7 +59,8 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 		return value, len(dialect.Text(value)) == length
 	case "char", "varchar":
 		length, _ := typeSizes(c)
-		return value, utf8.RuneCountInString(dialect.Text(value)) <= length
+		text := dialect.Text(value)
+		return value, utf8.RuneCountInString(text) <= length && c.NarrowCharset(text) == ""
 	}
 	return value, true
 }
@@ -81,7 +82,11 @@ func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statemen
 		expression = "CAST(CONCAT(?) AS " + c.DatabaseType + ")"
 	case "char", "varchar": // INSERT IGNORE truncates a text that is too long
 		length, _ := typeSizes(c)
-		expression = "LEFT(CONVERT(? USING utf8mb4), " + dialect.Text(length) + ")"
+		text := "?"
+		if charset := c.NarrowCharset(dialect.Text(args[0])); charset != "" {
+			text = "CONVERT(CONCAT(?) USING " + charset + ")"
+		}
+		expression = "LEFT(CONVERT(" + text + " USING utf8mb4), " + dialect.Text(length) + ")"
 	case "enum", "set": // the value is the number of a member, or a bit mask
 		for _, member := range membersOf(c) {
 			args = append(args, strings.ReplaceAll(member, "''", "'"))

@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/undecided"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/committed"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -44,7 +45,8 @@ type guard struct {
 	conditions, constraints *undecided.Search
 	// from is when the statement may have begun to see rows.
 	from time.Time
-	// scannedAt is the ext.TableRead.ScannedAt of a query with unlisted rows, or 0.
+	// scanned lists the tables from whose unlisted rows a query returns values. scannedAt is their ext.TableRead.ScannedAt.
+	scanned   []*schema.Table
 	scannedAt int64
 	// isRisky is set if the statement is likely enough to meet a rollback that it should get a savepoint.
 	isRisky bool
@@ -98,8 +100,8 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 		return err
 	}
 	g.isRisky = s.Facts.Shape == read.InWrite && s.Statement.Reads.SkipsLocked
-	if g.conditions != nil && s.Facts.Shape == read.Effectful && (!s.ListsRows() && s.Statement.Reads.Lock == "" || s.LeavesReadTablesUnlocked()) {
-		g.scannedAt = 1
+	if g.conditions != nil && s.Facts.Shape == read.Effectful {
+		g.scanned, g.scannedAt = scannedTables(s, g.conditions), 1
 	}
 
 	canUndo := (a.state.Restartable() || a.canStartOver) && (plan.Protected(s.Statement) || s.Facts.Rerun != read.Noticeable)
@@ -115,11 +117,28 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 	if err == nil && (waits || !listsWriters && a.reruns > 0) && plan.Writes(s.Statement) {
 		err = a.awaitConstraints(ctx, s)
 	}
-	if err == nil && g.scannedAt != 0 && s.Facts.View == read.Current {
+	seesCurrentRows := s.Facts.View == read.Current || s.Facts.View == read.InnoDBSnapshot && s.Facts.Transaction != read.Used
+	if err == nil && len(g.scanned) > 0 && seesCurrentRows {
 		g.scannedAt, err = g.conditions.BeginScan(ctx)
 	}
 	g.from = time.Now()
 	return a.tolerate(ctx, err)
+}
+
+// scannedTables returns the tables from which a guarded query returns values of rows that have no global lock.
+func scannedTables(s *strategy.Step, search *undecided.Search) []*schema.Table {
+	reads, p := s.Statement.Reads, search.Plan
+	return slices.DeleteFunc(search.Tables(), func(t *schema.Table) bool {
+		switch {
+		case len(p.Returned(t)) == 0:
+			return true
+		case s.LeavesReadTablesUnlocked(), !s.ListsRows() && reads.Lock == "":
+			return false
+		case s.ListsRows():
+			return reads.Omitted == nil || p.IsOnlyOuter(t)
+		}
+		return p.IsOnlyLocked(t)
+	})
 }
 
 // awaitConstraints waits for the changes on which the constraints of a write would depend.
@@ -506,11 +525,11 @@ func errRolledBack(s *strategy.Step) error {
 // recordScan has the coordinator remember the tables of a guarded query whose rows are unlisted.
 func (a *Checker) recordScan(ctx context.Context, s *strategy.Step) error {
 	g := &a.guard
-	if g.step != s || g.scannedAt == 0 || s.Facts.Coordinator == read.LocksOnly {
+	if g.step != s || len(g.scanned) == 0 || g.scannedAt == 0 || s.Facts.Coordinator == read.LocksOnly {
 		return nil
 	}
 	r := queryRun{request: newCheckRead(s)}
 	r.request.Proven = true
-	r.request.Tables = scansOf(g.conditions.Plan, g.conditions.Tables(), g.scannedAt)
+	r.request.Tables = scansOf(g.conditions.Plan, g.scanned, g.scannedAt)
 	return a.record(ctx, s, &r)
 }

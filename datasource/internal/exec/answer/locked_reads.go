@@ -15,10 +15,10 @@ import (
 
 // SupersedeReads records a SELECT … FOR UPDATE that has locked its rows globally. The application will base its write on
 // this result, so earlier plain reads of the same columns must not make that write fail as stale.
-func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
+func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step, selections ...*strategy.Selection) error {
 	r := queryRun{request: newCheckRead(s)}
 	r.request.Locked = true
-	for _, sel := range s.Selections {
+	for _, sel := range selections {
 		tables, _ := sel.ColumnsBy(s.Statement.Reads.Returns)
 		if !sel.Inline { // Only an inline SELECT has read its rows along with the application's result.
 			continue

@@ -30,6 +30,7 @@ func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return out.Result, err
 	}
+	s.OwnRows = &Selection{Step: s, Select: sqlparse.Select{Inline: true}, Rows: locked}
 
 	// A transaction's first statement asks for its rows in the coordinator's lock
 	// queue now. If they are taken, the error makes it roll back and queue, so that

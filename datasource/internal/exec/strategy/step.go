@@ -81,6 +81,8 @@ type Step struct {
 	RanBeforeLocks bool
 	// lockedByRead holds the lock keys of the rows of a locking read.
 	lockedByRead lockkey.Set
+	// OwnRows holds the rows of the locking clause of a query that has run without Selections. It is nil for other statements.
+	OwnRows *Selection
 	// sharedTables lists the tables whose rows the statement's queries lock in shared mode.
 	sharedTables []*schema.Table
 	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
