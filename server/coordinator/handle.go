@@ -535,7 +535,7 @@ func (q *lockQueryRequest) check(ctx context.Context) {
 	if err == nil {
 		// Record the client as a possible writer now. A writer outside a global transaction sends no further request.
 		q.c.noteWriter(q.XID, q.lockKey)
-		q.c.noteCommitted(q.XID, q.lockKey, "" /* applicationData */)
+		q.c.noteCommitted(q.XID, q.resource, q.lockKey, "" /* applicationData */)
 		q.c.repeatable.noteLockCheck(&q.lockRequest, 0 /* shared */, "" /* groups */)
 
 		// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until

@@ -382,11 +382,11 @@ func (c *Coordinator) noteWriter(xid, lockKey string) {
 }
 
 // noteCommitted is like noteWriter for the changes of a branch that commits, or of a writer outside of global transactions.
-func (c *Coordinator) noteCommitted(xid, lockKey, applicationData string) {
+func (c *Coordinator) noteCommitted(xid, resource, lockKey, applicationData string) {
 	writer := c.ids.sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	c.reads.NoteCommit(writer, lockKey, applicationData, c.ids.counter.Load())
+	c.reads.NoteCommit(writer, resource, lockKey, applicationData, c.ids.counter.Load())
 }
 
 // noteCheck records the outcome of a transaction's latest check. conflict is zero after a success.

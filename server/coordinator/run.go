@@ -178,7 +178,7 @@ func (l *lane) submit() error {
 func (l *lane) noteCommittedBranches() {
 	if r := &l.run; commits(r.state, r.folded.next) {
 		for b := range releasedBranches(r.state, r.folded.next) {
-			l.c.noteCommitted(l.xid, b.LockKey, b.ApplicationData)
+			l.c.noteCommitted(l.xid, b.ResourceID, b.LockKey, b.ApplicationData)
 		}
 	}
 }

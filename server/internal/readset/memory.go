@@ -167,7 +167,7 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	for _, table := range read.Tables {
 		m.noteTable(t, table.Table)
 		if table.ScannedAt != 0 {
-			m.noteScan(t, read.Query, table, max(table.ScannedAt, c.Transaction))
+			m.noteScan(t, c.Resources[0], read.Query, table, max(table.ScannedAt, c.Transaction))
 		}
 		for _, values := range table.Rows { // values has the row's fingerprint, followed by the fingerprints of its columns.
 			key, r := findByAlias(t.rows, c, values[0])

@@ -14,7 +14,7 @@ import (
 // its columns and its time. It refuses to overwrite such a column in a row where another transaction has changed it since.
 
 // scannedColumn identifies a column that a scan has returned.
-type scannedColumn struct{ table, column string }
+type scannedColumn struct{ resource, table, column string }
 
 // scan records the first scan of a column.
 type scan struct {
@@ -43,8 +43,11 @@ type cellSlot struct {
 // anyColumn stands for all columns of a row.
 const anyColumn = ""
 
-func cellHash(table, pk, column string) uint64 {
-	return (xxhash.Sum64String(protocol.UnqualifiedTable(table))*31+xxhash.Sum64String(pk))*31 + xxhash.Sum64String(column)
+func cellHash(resource, table, pk, column string) (hash uint64) {
+	for _, part := range []string{resource, protocol.UnqualifiedTable(table), pk, column} {
+		hash = hash*31 + xxhash.Sum64String(part)
+	}
+	return hash
 }
 
 // BeginScan must be called before a scan runs. now must be later than the time of every write so far.
@@ -55,7 +58,7 @@ func (m *Memory) BeginScan(now int64) {
 }
 
 // NoteCommit records that the transaction writer commits the changes of a branch with this lock key and application data.
-func (m *Memory) NoteCommit(writer int64, lockKey, applicationData string, now int64) {
+func (m *Memory) NoteCommit(writer int64, resource, lockKey, applicationData string, now int64) {
 	if m.cells.slots == nil {
 		return
 	}
@@ -69,7 +72,7 @@ func (m *Memory) NoteCommit(writer int64, lockKey, applicationData string, now i
 			}
 		}
 		for _, column := range changed.Updated {
-			m.cells.note(cellHash(table, pk, column), writer, now)
+			m.cells.note(cellHash(resource, table, pk, column), writer, now)
 		}
 		return nil
 	})
@@ -88,13 +91,10 @@ func (l *cellLog) note(cell uint64, writer, now int64) {
 func (l *cellLog) othersChanged(c Caller, lockKey, column string, since int64) bool {
 	changed := false
 	_ = storage.EachRow(lockKey, func(table, pk string) error {
-		for _, cell := range []uint64{cellHash(table, pk, column), cellHash(table, pk, anyColumn)} {
-			s := &l.slots[cell%cellSlots]
-			latest := s.displacedAt
-			if s.cell == cell {
-				latest = max(latest, s.lastWriteByOthers(c.Transaction))
+		for _, resource := range c.Resources {
+			for _, name := range []string{column, anyColumn} {
+				changed = changed || l.lastChangeByOthers(c.Transaction, cellHash(resource, table, pk, name)) >= since
 			}
-			changed = changed || latest >= since
 		}
 		changed = changed || c.xaWrote(table, since)
 		return nil
@@ -102,11 +102,20 @@ func (l *cellLog) othersChanged(c Caller, lockKey, column string, since int64) b
 	return changed
 }
 
+// lastChangeByOthers returns the latest time at which a writer other than transaction may have changed the cell.
+func (l *cellLog) lastChangeByOthers(transaction int64, cell uint64) int64 {
+	s := &l.slots[cell%cellSlots]
+	if s.cell != cell {
+		return s.displacedAt
+	}
+	return max(s.displacedAt, s.lastWriteByOthers(transaction))
+}
+
 // noteScan records the columns of a scan. An earlier scan of a column keeps its time, because the application may still
 // hold its values.
-func (m *Memory) noteScan(t *transaction, query string, table ext.TableRead, at int64) {
+func (m *Memory) noteScan(t *transaction, resource, query string, table ext.TableRead, at int64) {
 	for _, column := range table.Columns {
-		key := scannedColumn{table.Table, column}
+		key := scannedColumn{resource, table.Table, column}
 		if _, known := t.scans[key]; !known {
 			t.scans[key] = scan{query, at}
 			m.grow(t, entryBytes+len(column))
@@ -129,17 +138,27 @@ func (k *writeCheck) checkScans(w ext.RowWrite, key rowKey, r *row) *ext.StaleWr
 		if read := r.column(c.Name); read != nil && (read.locked || k.tx.reloaded[key]) {
 			continue
 		}
-		for _, table := range tables {
-			s, scanned := k.tx.scans[scannedColumn{table, c.Name}]
-			if !scanned || !k.changedSinceScan(w, c.Name, s) {
-				continue
+		for _, s := range k.scansOf(tables, c.Name) {
+			if k.changedSinceScan(w, c.Name, s) {
+				k.tx.reloaded[key] = true
+				k.grow(k.tx, entryBytes)
+				return &ext.StaleWrite{Column: c.Name, Query: s.query}
 			}
-			k.tx.reloaded[key] = true
-			k.grow(k.tx, entryBytes)
-			return &ext.StaleWrite{Column: c.Name, Query: s.query}
 		}
 	}
 	return nil
+}
+
+// scansOf returns the transaction's scans of a column of the tables, under any id of the caller's database.
+func (k *writeCheck) scansOf(tables []string, column string) (scans []scan) {
+	for _, resource := range k.caller.Resources {
+		for _, table := range tables {
+			if s, scanned := k.tx.scans[scannedColumn{resource, table, column}]; scanned {
+				scans = append(scans, s)
+			}
+		}
+	}
+	return scans
 }
 
 // changedSinceScan falls back to the log of rows for a scan that is older than the log of cells.

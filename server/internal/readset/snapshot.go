@@ -36,8 +36,8 @@ type savedTransaction struct {
 }
 
 type savedScan struct {
-	Table, Column, Query string
-	At                   int64
+	Resource, Table, Column, Query string
+	At                             int64
 }
 
 type savedRow struct {
@@ -152,7 +152,7 @@ func (t *transaction) save(number int64) savedTransaction {
 		saved.SetEdits = append(saved.SetEdits, savedSetEdit{table, edit.reason, ids[edit.insertedBy], ids[edit.removedBy]})
 	}
 	for key, s := range t.scans {
-		saved.Scans = append(saved.Scans, savedScan{key.table, key.column, s.query, s.at})
+		saved.Scans = append(saved.Scans, savedScan{key.resource, key.table, key.column, s.query, s.at})
 	}
 	return saved
 }
@@ -207,7 +207,7 @@ func (t *transaction) restore(saved savedTransaction) {
 		t.setEdits[e.Table] = setEdit{t.branches[e.InsertedBy], t.branches[e.RemovedBy], e.Reason}
 	}
 	for _, s := range saved.Scans {
-		t.scans[scannedColumn{s.Table, s.Column}] = scan{s.Query, s.At}
+		t.scans[scannedColumn{s.Resource, s.Table, s.Column}] = scan{s.Query, s.At}
 	}
 }
 
