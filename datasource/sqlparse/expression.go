@@ -226,6 +226,16 @@ func (e Expression) FullTextSearch() (columns []Term, search Expression, ok bool
 	return columns, search, search.IsSelfContained() && !s.word(search.to-1, "EXPANSION")
 }
 
+// SearchedColumns returns the columns of each MATCH (…) AGAINST in the expression.
+func (e Expression) SearchedColumns() (columns []Term) {
+	for i := e.from; i+1 < e.to; i++ {
+		if t, s := e.tree, e.tree.src; s.word(i, "MATCH") && s.punct(i+1, '(') && s.word(t.next(i+1), "AGAINST") {
+			columns = append(columns, t.expression(t.inside(i+1)).Terms()...)
+		}
+	}
+	return columns
+}
+
 // Comparison is a condition that compares a column with constants or with another column. No row satisfies it if one of
 // these columns is NULL.
 type Comparison struct {

@@ -376,7 +376,7 @@ func (t *Tree) selectList(b *QueryBlock, p span) {
 				item.Alias = name
 			}
 			part.to -= 2
-		case isName && last > part.from && t.endsOperand(last-1) && !t.isReserved(last):
+		case isName && last > part.from && t.endsOperand(last-1) && !t.isReserved(last) && !t.endsInUnit(part):
 			item.Alias = name
 			part.to--
 		case last > part.from && t.endsInRareAlias(part):
@@ -394,8 +394,17 @@ func (t *Tree) endsInRareAlias(item span) bool {
 	if s.word(last, "END") {
 		return t.find(item, func(i int) bool { return s.word(i, "CASE") }) >= item.to && t.endsOperand(last-1)
 	}
-	mayPrefixString := s.tokens[last-1].kind == tokenString || s.tokens[last-1].kind == tokenWord && !s.word(last-1, "END")
-	return !s.typedLiterals && s.tokens[last].kind == tokenString && !mayPrefixString && t.endsOperand(last-1)
+	before := s.tokens[last-1]
+	isPrefix := before.kind == tokenWord && (before.end == s.tokens[last].start || strings.HasPrefix(s.text(last-1), "_"))
+	continuesValue := isPrefix || before.kind == tokenString || s.isKeywordIn(last-1, " DATE TIME TIMESTAMP ")
+	return !s.typedLiterals && s.tokens[last].kind == tokenString && !continuesValue && t.endsOperand(last-1)
+}
+
+// endsInUnit reports whether an item of a select list ends in the unit of an interval, as in "INTERVAL n DAY".
+func (t *Tree) endsInUnit(item span) bool {
+	const units = " MICROSECOND SECOND MINUTE HOUR DAY WEEK MONTH QUARTER YEAR "
+	s, last := t.src, item.to-1
+	return s.isKeywordIn(last, units) && !s.isKeywordIn(last-1, units) && t.find(item, func(i int) bool { return s.word(i, "INTERVAL") }) < item.to
 }
 
 // noteCombining sets b.Combines and b.Ranks from the tokens of the query block p.

@@ -115,7 +115,7 @@ func (t *Tree) alias(item *FromItem, p span) {
 	s := t.src
 	for i := p.from; i < p.to; i = t.next(i) {
 		name, isName := s.name(i)
-		mayBeAlias := s.word(i-1, "AS") || (i == p.from || s.punct(i-1, ')')) && !s.isKeywordIn(i, tableOptions)
+		mayBeAlias := s.word(i-1, "AS") || s.word(i-1, "ORDINALITY") || (i == p.from || s.punct(i-1, ')')) && !s.isKeywordIn(i, tableOptions)
 		switch {
 		case s.word(i, "AS"):
 		case isName && mayBeAlias && item.Alias == "":

@@ -415,7 +415,7 @@ func (r *replacement) check() error {
 		return cannotRewrite("images would bypass the row-level security of %s", t.Name)
 	case r.item.Modified || r.item.Renamed:
 		return cannotRewrite("table %s has a hint or another option", t.Name)
-	case r.Dialect == schema.MySQL && r.text.mentions("against"): // MariaDB would search the subquery by other rules.
+	case slices.ContainsFunc(r.Tree.Whole().SearchedColumns(), r.mayName): // MariaDB would search the subquery by other rules.
 		return cannotRewrite("a subquery has no full-text index")
 	case r.Dialect == schema.SQLite && (r.text.mentions("rowid") || r.text.mentions("_rowid_") || r.text.mentions("oid")):
 		return cannotRewrite("a subquery has no rowid")
@@ -435,6 +435,12 @@ func (r *replacement) check() error {
 		}
 	}
 	return nil
+}
+
+// mayName reports whether a term may be a column of the table.
+func (r *replacement) mayName(term sqlparse.Term) bool {
+	_, found := r.Table.Column(term.Column)
+	return found && (term.Qualifier == "" || strings.EqualFold(term.Qualifier, r.item.Qualifier()))
 }
 
 // mayOrder reports whether the query may do more with a column than to return it, or to compare it with texts.
