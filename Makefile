@@ -153,7 +153,7 @@ differential: ## compare AT with the plain drivers on generated schemas, stateme
 concurrent: ## compare concurrent transactions under AT with plain SQL, at both isolation levels; SCHEMAS=10 shortens the run, SEED=42 repeats one
 	go test -count=1 -v -timeout 24h ./test/differential -run 'Concurrent|Cancelled' -shops $(SCHEMAS) -seed $(SEED)
 
-schedules: ## compare AT with plain transactions for each pair of statements in every order, and for generated statements beside undecided changes (up to an hour); SCHEDULES='-sample 100 -seed 42' runs a sample
+schedules: ## compare AT with plain transactions for each pair of statements in every order, and for generated statements beside undecided changes (two hours on two cores); SCHEDULES='-sample 100 -seed 42' runs a sample
 	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
 
 calltrees: ## run generated call trees through real frameworks, nginx and Java, with and without faults; TREES=500 shortens the run, SEED=42 repeats one
