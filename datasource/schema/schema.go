@@ -348,7 +348,7 @@ type Column struct {
 }
 
 // NarrowCharset returns the column's character set if that may lack a character of the text, and otherwise "". INSERT IGNORE
-// stores a question mark for such a character.
+// replaces unsupported characters with question marks.
 func (c Column) NarrowCharset(text string) string {
 	charset, _, _ := strings.Cut(c.NarrowCollation, "_")
 	highest := rune(unicode.MaxASCII)

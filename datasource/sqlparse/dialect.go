@@ -34,7 +34,7 @@ type dialect struct {
 	// typedArguments is set if a cast of a constant, such as $1::int, usually just declares its type, and can be
 	// ignored.
 	typedArguments bool
-	// typedLiterals is set if any type may precede a string, as in numeric(3) '1'. Elsewhere such a string is an alias.
+	// typedLiterals is set for PostgreSQL, where numeric(3) '1' is a typed literal. Other dialects read the '1' as an alias.
 	typedLiterals bool
 	// subqueriesReadSnapshot is set if the subqueries of a locking SELECT read the transaction's snapshot, unless they have a
 	// locking clause too.
