@@ -39,6 +39,8 @@ type coordinator struct {
 	registering func(context.Context, rm.Registration) error
 	// registered is called after each registration.
 	registered func()
+	// checking is called for each check of a read, inside of mu.
+	checking func()
 }
 
 // writer is a branch that has changed the tables of its lock key.
@@ -135,6 +137,9 @@ func (c *coordinator) TracksReads(context.Context) (bool, error) { return true, 
 func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.checking != nil {
+		c.checking()
+	}
 	decided := ext.Decided{Cursor: 1, CleanFor: min(time.Since(c.releasedAt), time.Hour)}
 	checked := ext.ReadChecked{Remembered: true}
 	conflict := c.conflict(xid, resourceID, lockKey)

@@ -71,6 +71,33 @@ func (s *stage) checkBesideTransfers(t trial) (failure string) {
 	return failure
 }
 
+// TestUndecidedWritesBesideTransfers writes rows by a condition that no transfer meets, where the local transaction cannot
+// restart. The rollbacks of the transfers must not fail it.
+func TestUndecidedWritesBesideTransfers(t *testing.T) {
+	if !fullRun() {
+		testenv.LeftTo(t, "make schedules")
+	}
+	onEachServer(t, func(t *testing.T, srv *server) {
+		p := readTopics(t, "accounts", srv)[0]
+		s := newStage(t, srv, srv.dsn(t), startCoordinator(t), p)
+		s.enter(p)
+		defer s.startTransfers()()
+		for range 50 {
+			for _, level := range srv.levels {
+				for _, first := range []string{"UPDATE ledger SET n = n + 1 WHERE id = 1", "SELECT n FROM ledger WHERE id = 1"} {
+					b := s.newParty("B", sourceKey{service: "b"}, style{level: level})
+					b.begin()
+					b.run(first)
+					result := b.run("UPDATE acc SET n = n + 1 WHERE id BETWEEN 550 AND 554 AND n > 50")
+					b.decide(true)
+					require.NoError(t, b.err, "after %s, at %v", first, level)
+					require.Equal(t, []string{"5 changed"}, result)
+				}
+			}
+		}
+	})
+}
+
 // startTransfers returns when transfers are under way. stop ends them, and restores the table.
 func (s *stage) startTransfers() (stop func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)

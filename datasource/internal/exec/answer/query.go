@@ -1,6 +1,7 @@
 package answer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,6 +109,9 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (session.Result, e
 	r, err := q.runAtPlace(ctx)
 	if err == nil {
 		err = q.prove(ctx, r)
+	}
+	if outcome, ok := err.(read.Outcome); ok && outcome&read.Busy != 0 && q.attempts > read.MaxDirtyRuns {
+		err = cmp.Or(q.awaitRollbacks(ctx, r), err)
 	}
 	switch {
 	case r.rewritten:

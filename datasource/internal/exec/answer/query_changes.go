@@ -150,7 +150,7 @@ func (q *Query) settleChanges(ctx context.Context, r *queryRun) error {
 		return read.Busy
 	}
 
-	w := holderWait{keys: found.LockKey(), ask: func(ctx context.Context) error { return found.Holder(ctx, q.mayRewrite) }}
+	w := q.writersOf(found)
 	switch {
 	case rewritesAtOnce && (!r.waited || w.ask(ctx) != nil):
 		return read.Undecided
@@ -167,6 +167,23 @@ func (q *Query) settleChanges(ctx context.Context, r *queryRun) error {
 		return read.Busy
 	}
 	return nil
+}
+
+// awaitRollbacks waits for the running rollbacks that have spoiled the run, and would use up all further attempts.
+func (q *Query) awaitRollbacks(ctx context.Context, r *queryRun) error {
+	switch found := r.found; {
+	case found == nil:
+	case found.Undone && len(found.Awaited) > 0 && !q.mayRewrite:
+		return q.waitFor(ctx, r, q.writersOf(found))
+	case found.HasUnreportedRollback():
+		return q.waitFor(ctx, r, holderWait{ask: found.UnreportedRollback})
+	}
+	return nil
+}
+
+// writersOf returns the wait until the transactions in found.Awaited have ended.
+func (q *Query) writersOf(found *undecided.Findings) holderWait {
+	return holderWait{keys: found.LockKey(), ask: func(ctx context.Context) error { return found.Holder(ctx, q.mayRewrite) }}
 }
 
 func (r *queryRun) hasReturnedRows() bool {

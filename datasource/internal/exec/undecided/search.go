@@ -139,6 +139,11 @@ func (b *branch) isRelevantCommit() bool {
 	return b.Record == committed.Relevant && b.State == ext.WriterCommitted
 }
 
+// isRestored reports whether a rollback has left nothing of the branch. The database knows that before the coordinator does.
+func (b *branch) isRestored() bool {
+	return b.Record == committed.Missing && (b.State == ext.WriterRollingBack || b.State == ext.WriterUndone)
+}
+
 func withoutWhole(branches []*branch) []*branch {
 	if !slices.ContainsFunc(branches, func(b *branch) bool { return b.State == ext.WriterCommitted }) {
 		return branches
@@ -282,6 +287,9 @@ func (f *Findings) judge() {
 	branches := f.branches
 	if slices.Contains(f.search.Ignores, ext.WriterCommitted) {
 		branches = slices.DeleteFunc(slices.Clone(branches), func(b *branch) bool { return b.State == ext.WriterCommitted })
+	}
+	if slices.Contains(f.search.Ignores, ext.WriterUndone) && !f.byLog && f.view.Access != SameRows {
+		branches = slices.DeleteFunc(slices.Clone(branches), (*branch).isRestored)
 	}
 	if f.view.Access == SameRows {
 		f.Verdict = committed.JudgeSnapshot(plain(branches))

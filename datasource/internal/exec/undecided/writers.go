@@ -291,6 +291,33 @@ func (s *Search) holder(ctx context.Context, f *Findings, b *branch, optional bo
 	return &rm.LockConflict{Holder: b.XID, FailFast: b.State == ext.WriterRollingBack}
 }
 
+// HasUnreportedRollback reports whether a branch is rolling back whose record is missing. It has probably restored its rows, but
+// which ones is unknown. So it spoils every run outside of a snapshot until the coordinator learns of its end.
+func (f *Findings) HasUnreportedRollback() bool {
+	return f.view.Access != SameRows && slices.ContainsFunc(f.branches, (*branch).isUnreported)
+}
+
+func (b *branch) isUnreported() bool { return b.isRestored() && !b.State.Ended() }
+
+// UnreportedRollback returns a *rm.LockConflict while such a branch has not ended. Unlike Holder, it does not wait for the whole
+// transaction, whose other branches may need locks of the caller.
+func (f *Findings) UnreportedRollback(ctx context.Context) error {
+	later, err := f.search.list(ctx, View{Access: Nothing}.Now(), nil)
+	if err != nil {
+		return err
+	}
+	running := map[undolog.Key]bool{}
+	for _, b := range later.branches {
+		running[b.key()] = b.State == ext.WriterRollingBack
+	}
+	for _, b := range f.branches {
+		if b.isUnreported() && running[b.key()] {
+			return &rm.LockConflict{Holder: b.XID, Message: "its rollback has not ended"}
+		}
+	}
+	return nil
+}
+
 func (f *Findings) describeRows() string {
 	if key := f.LockKey(); key != "" {
 		return "row " + protocol.Truncate(key, 100) + " has an undecided change"

@@ -1,0 +1,119 @@
+package at_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// A rollback may be slow to restore its rows, or to report that it has. That must not fail a statement, even if the rollback
+// outlasts any number of immediate attempts.
+func TestASlowRollbackFailsNoStatement(t *testing.T) {
+	statements := map[string]string{
+		"SELECT count(*) FROM parcel":                          "3",
+		"SELECT total()": "100",
+		"UPDATE parcel SET fee = 1 WHERE weight > 20":                        "2",
+		"INSERT INTO box SELECT id + 10, 0, 0 FROM parcel WHERE weight > 20": "2",
+	}
+	// The rollback of the insert has restored its rows, and that of the delete has not.
+	changes := map[string]bool{"INSERT INTO parcel VALUES (7, 60, 0)": true, "DELETE FROM parcel WHERE id = 6": false}
+	pollsOften := func(c *at.Config) { c.LockPoll, c.LockWait = time.Millisecond, patience }
+	parts := partsOnEach(settings{config: pollsOften}, parcels, func(t *testing.T, e *env) {
+		statements := maps.Clone(statements)
+		if e.server() == "PostgreSQL" {
+			statements["SELECT count(*) FROM parcel WHERE current_setting('role') <> ''"] = "3" // It cannot use a spare connection.
+			e.run("CREATE FUNCTION total() RETURNS BIGINT STABLE LANGUAGE sql AS 'SELECT sum(weight) FROM parcel'")
+		} else {
+			e.run("CREATE FUNCTION total() RETURNS INT READS SQL DATA RETURN (SELECT sum(weight) FROM parcel)")
+		}
+		for statement, want := range statements {
+			for change, restored := range changes {
+				for _, level := range []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadCommitted} {
+					t.Run(fmt.Sprintf("%s, %s, %v", statement, change, level), func(t *testing.T) {
+						e.in(t).resetParcels()
+						writer, x := e.global()
+						e.exec(writer, change)
+						e.tc.rollBackSlowly(x, restored, 3*read.MaxAttempts)
+						ctx, own := e.global()
+						defer e.tc.rollback(own)
+						got, err := afterOwnChange(ctx, e.db, level, statement)
+						require.NoError(t, err)
+						require.Equal(t, want, got)
+					})
+				}
+			}
+		}
+		e.in(t)
+	})
+	delete(parts, "SQLite")
+	testenv.Together(t, parts)
+}
+
+// afterOwnChange runs a statement in a local transaction that cannot restart. It returns its value, or its count of rows.
+func afterOwnChange(ctx context.Context, db *sql.DB, level sql.IsolationLevel, statement string) (value string, _ error) {
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+	if err != nil {
+		return "", err
+	}
+	defer tx.Rollback()
+	if _, err := tx.Exec("UPDATE rate SET fee = 8 WHERE id = 1"); err != nil {
+		return "", err
+	}
+	if strings.HasPrefix(statement, "SELECT") {
+		err = tx.QueryRow(statement).Scan(&value)
+		return value, err
+	}
+	result, err := tx.Exec(statement)
+	if err != nil {
+		return "", err
+	}
+	affected, err := result.RowsAffected()
+	return fmt.Sprint(affected), err
+}
+
+// rollBackSlowly begins the rollback of a transaction with one branch, and ends it after that many requests to check a read.
+// If restored is true, it restores the rows at once.
+func (c *coordinator) rollBackSlowly(xid string, restored bool, requests int) {
+	branch := c.branchesOf(xid)[0]
+	restore := func() {
+		_, err := c.resources[branch.ResourceID].Rollback(context.Background(), branch)
+		assert.NoError(c.t, err)
+	}
+	c.mu.Lock()
+	c.writers[len(c.writers)-1].State = ext.WriterRollingBack
+	c.mu.Unlock()
+	if restored {
+		restore()
+	}
+	finish := sync.OnceFunc(func() {
+		if !restored {
+			restore()
+		}
+		c.end(xid, ext.WriterUndone)
+	})
+	var running sync.WaitGroup
+	c.checking = func() {
+		requests--
+		if requests == 0 {
+			running.Go(finish)
+		}
+	}
+	c.t.Cleanup(func() {
+		c.checking = nil
+		running.Wait()
+		finish()
+	})
+}
