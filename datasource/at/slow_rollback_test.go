@@ -23,8 +23,8 @@ import (
 // outlasts any number of immediate attempts.
 func TestASlowRollbackFailsNoStatement(t *testing.T) {
 	statements := map[string]string{
-		"SELECT count(*) FROM parcel":                          "3",
-		"SELECT total()": "100",
+		"SELECT count(*) FROM parcel":                                        "3",
+		"SELECT total()":                                                     "100",
 		"UPDATE parcel SET fee = 1 WHERE weight > 20":                        "2",
 		"INSERT INTO box SELECT id + 10, 0, 0 FROM parcel WHERE weight > 20": "2",
 	}
