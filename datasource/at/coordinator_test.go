@@ -41,6 +41,8 @@ type coordinator struct {
 	registered func()
 	// checking is called for each check of a read, inside of mu.
 	checking func()
+	// listing is called without the lock, before each request for writers.
+	listing func()
 }
 
 // writer is a branch that has changed the tables of its lock key.
@@ -135,6 +137,9 @@ func (c *coordinator) TracksReads(context.Context) (bool, error) { return true, 
 
 // CheckRead reports whether another transaction holds a row that a query has read, and lists the writers of its tables.
 func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	if c.listing != nil && read.Writers != nil && !read.Writers.BeginsScan {
+		c.listing()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.checking != nil {

@@ -220,10 +220,15 @@ func (p *Plan) addFunction(call sqlparse.Call) error {
 		return err
 	}
 	p.ReadsAnything = p.ReadsAnything || f.ReadsAnything
+	p.callsReader = p.callsReader || f.ReadsAnything || len(f.Reads) > 0
+	first := len(p.occurrences)
 	for _, name := range f.Reads {
 		if err := p.addWhole(name); err != nil {
 			return err
 		}
+	}
+	for _, o := range p.occurrences[first:] {
+		o.inFunction = true
 	}
 	return nil
 }

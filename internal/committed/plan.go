@@ -91,6 +91,8 @@ type Plan struct {
 	// expanded counts the views and WITH queries so far, and followed holds the functions whose tables have been added.
 	expanded int
 	followed []sqlparse.Call
+	// callsReader is set if one of these functions may read tables.
+	callsReader bool
 	// inWitness is set while addWitness runs.
 	inWitness bool
 }
@@ -139,6 +141,8 @@ type occurrence struct {
 	allColumns bool
 	// inLockedView is set if the statement locks the table's rows through a view.
 	inLockedView bool
+	// inFunction is set if a stored function reads the table.
+	inFunction bool
 }
 
 // Analyze returns the plan for the rows that a statement reads or selects for its changes.
@@ -183,6 +187,18 @@ func (p *Plan) IgnoreOwnTables() {
 		}
 	}
 }
+
+// IgnoreAllButFunctions removes all tables but those that stored functions read.
+func (p *Plan) IgnoreAllButFunctions() {
+	for _, o := range p.occurrences {
+		if !o.inFunction {
+			o.role = joinedOnly
+		}
+	}
+}
+
+// CallsReader reports whether the statement reaches a stored function that may read tables.
+func (p *Plan) CallsReader() bool { return p.callsReader }
 
 // IgnoreReads removes all but the constraints from the plan.
 func (p *Plan) IgnoreReads() {

@@ -156,8 +156,9 @@ func (c *coordinator) Status(ctx context.Context, holder string) (status protoco
 		status, err = c.Coordinator.(interface {
 			Status(context.Context, string) (protocol.GlobalStatus, error)
 		}).Status(ctx, holder)
-		if err == nil && status == protocol.StatusBegin {
-			return ext.Decided{}, &rm.LockConflict{Holder: holder}
+		rollsBack := status == protocol.StatusRollbacking || status == protocol.StatusRollbackRetrying
+		if err == nil && (status == protocol.StatusBegin || rollsBack) {
+			return ext.Decided{}, &rm.LockConflict{Holder: holder, FailFast: rollsBack}
 		}
 		return ext.Decided{}, err
 	}
@@ -165,8 +166,11 @@ func (c *coordinator) Status(ctx context.Context, holder string) (status protoco
 		_, _ = ask()
 		return status, err
 	}
-	_, conflict := poll(c.actorOf(xid.FromContext(ctx), ""), true /* polls */, ask)
-	return status, conflict
+	_, waitErr := poll(c.actorOf(xid.FromContext(ctx), ""), true /* polls */, ask)
+	if conflict, ok := errors.AsType[*rm.LockConflict](waitErr); ok && conflict.Deadlock { // The scheduler has ended the wait.
+		return status, waitErr
+	}
+	return status, err
 }
 
 // CheckWrites need not be scheduled, because its rows are already locked.

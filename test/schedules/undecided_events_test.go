@@ -33,7 +33,10 @@ func onEachServer(t *testing.T, f func(*testing.T, *server)) {
 // roll a third of them back. Every result must be that of the table without any transfers.
 func TestUndecidedTransfers(t *testing.T) {
 	onEachServer(t, func(t *testing.T, srv *server) {
-		topics := slices.DeleteFunc(readTopics(t, "accounts", srv), func(p *topic) bool { return !strings.HasPrefix(p.name, "totals_") })
+		topics := slices.DeleteFunc(readTopics(t, "accounts", srv), func(p *topic) bool {
+			isSlow := p.name == "totals_function" // It must wait for a quiet moment.
+			return !strings.HasPrefix(p.name, "totals_") || isSlow && !fullRun()
+		})
 		s := newStage(t, srv, srv.dsn(t), startCoordinator(t), topics[0])
 		for _, p := range topics {
 			s.runTopic(t, p, trialsOf(srv, p, 30), s.checkBesideTransfers)
@@ -60,6 +63,9 @@ func (s *stage) checkBesideTransfers(t trial) (failure string) {
 			failure = otherError
 		case mayRefuse(s.server, t, ending{}), s.server == postgreSQL && t.style.level == s.server.levels[1] && t.style.place.later:
 			// If a commit overlaps the start of an old snapshot, their order is unknown.
+			continue
+		case t.style.level == sql.LevelRepeatableRead && t.style.place.later && t.style.place.own && t.topic.name == "totals_function":
+			// Only the old snapshot shows B's own changes to a stored function.
 			continue
 		default:
 			failure = refusal

@@ -161,6 +161,7 @@ func (t *Tx) currentFacts(ctx context.Context, st *sqlparse.Statement, f read.Fa
 	case f.Coordinator == read.ListsWriters && !t.conn.source.changes.ListsWriters():
 		f.Coordinator = read.TracksReads
 	}
+	f.HasTime = t.answers.HasTime()
 	f.ReadOnly = t.options.ReadOnly
 	f.MayLock = t.locks.MayAcquire()
 	f.UsedSpare = s.HasUsedSpare()

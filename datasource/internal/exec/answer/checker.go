@@ -120,6 +120,11 @@ func (a *Checker) EndCall() { a.canStartOver = false }
 
 func (a *Checker) reset() { a.call = call{deadline: time.Now().Add(a.waitLimit())} }
 
+// HasTime reports whether the statement may still wait for other transactions.
+func (a *Checker) HasTime() bool {
+	return a.state.Scope().Timeout.LimitWait(time.Until(a.deadline)) > 0
+}
+
 func (a *Checker) repeatable() bool { return a.state.Scope().Repeatable() }
 
 // waitLimit returns how long a statement may wait for holders in total.

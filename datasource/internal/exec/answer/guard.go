@@ -267,7 +267,8 @@ func (a *Checker) awaitAhead(ctx context.Context, search *undecided.Search, view
 		return err
 	}
 	g := &a.guard
-	g.isRisky = g.isRisky || !a.conn.KnowsOfSnapshot() && (len(found.Awaited) > 0 || found.Listed && search == g.conditions)
+	isBusy := found.Listed || a.changes.ExpectsRollbacks() // A transaction may both write and roll back while the statement runs.
+	g.isRisky = g.isRisky || !a.conn.KnowsOfSnapshot() && (len(found.Awaited) > 0 || isBusy && search == g.conditions)
 	err = a.awaitChanges(ctx, g.step, found, holderWait{blocksRollback: !a.conn.Caps.RowLocks, limit: time.Until(a.deadline)})
 	if err != nil || len(found.Awaited) == 0 || !a.conn.KnowsOfSnapshot() {
 		return err
@@ -348,6 +349,7 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 	} else if g.conditions != nil && returnsRows {
 		g.conditions.Plan.WatchOwnRows()
 	}
+	metRollback := false
 	for _, search := range []*undecided.Search{g.conditions, constraints} {
 		if search == nil || err != nil {
 			continue
@@ -366,11 +368,14 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 		var found *undecided.Findings
 		found, err = search.Find(ctx, view, nil)
 		g.sawWriters = g.sawWriters || err == nil && found.Listed
+		metRollback = metRollback || err == nil && found.MetRollback
 		if err == nil && !found.Clean() {
 			all = append(all, found)
 		}
 	}
-	if err != nil || g.conditions == nil {
+	// A snapshot that begins with the statement can differ from the search above only by a rollback that it has ignored.
+	mayDiffer := s.Facts.Transaction == read.Used || metRollback && len(all) == 0
+	if err != nil || g.conditions == nil || s.Facts.View != read.InnoDBSnapshot || !mayDiffer {
 		return all, err
 	}
 	found, err := a.findInSnapshot(ctx, s)
@@ -380,11 +385,12 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 	return all, err
 }
 
-// findInSnapshot returns the changes that a locking read has seen in InnoDB's snapshot, or nil. Its locked tables show their latest
-// rows. But a subquery, a view or a function may show the snapshot, with a change that has since been rolled back.
+// findInSnapshot returns the changes that a statement has seen in InnoDB's snapshot, or nil. Its locked tables show their latest
+// rows. But a function may show the snapshot, with a change that has since been rolled back. So may a subquery or a view of a
+// locking read.
 func (a *Checker) findInSnapshot(ctx context.Context, s *strategy.Step) (*undecided.Findings, error) {
-	reads := s.Statement.Reads
-	if s.Facts.View != read.InnoDBSnapshot || s.Facts.Transaction != read.Used || plan.Writes(s.Statement) || reads.Lock == "" && reads.Omitted == nil {
+	reads, writes := s.Statement.Reads, plan.Writes(s.Statement)
+	if writes && !a.guard.conditions.Plan.CallsReader() || !writes && reads.Lock == "" && reads.Omitted == nil {
 		return nil, nil
 	}
 	p, err := a.analyze(s, a.tx.Catalog(ctx))
@@ -392,6 +398,9 @@ func (a *Checker) findInSnapshot(ctx context.Context, s *strategy.Step) (*undeci
 		return nil, err
 	}
 	p.IgnoreOuterTables()
+	if writes {
+		p.IgnoreAllButFunctions()
+	}
 	if s.ListsRows() {
 		p.IgnoreLockedViews()
 	}
@@ -512,6 +521,11 @@ func (a *Checker) settle(ctx context.Context, s *strategy.Step, found *undecided
 			return a.awaitChanges(ctx, s, found, holderWait{limit: time.Until(a.deadline), idle: true})
 		}}
 	case (mode == rerunInPlace || s.Savepoint != nil) && !a.keepsRowsStable(ctx, s) && !a.conn.KnowsOfSnapshot():
+		if found.HasUnreportedRollback() { // It would spoil every further run.
+			if _, err := a.poll(ctx, holderWait{ask: found.UnreportedRollback, limit: time.Until(a.deadline)}); err != nil {
+				return err
+			}
+		}
 		return retry.Outdated
 	}
 	return errRolledBack(s)

@@ -96,6 +96,8 @@ type Facts struct {
 	// HasSpare is set if a spare connection can run the query. UsedSpare is set if an earlier query of the transaction has
 	// used one, so that its snapshot would now show older data again.
 	HasSpare, UsedSpare bool
+	// HasTime is set until the statement's time for waits has run out.
+	HasTime bool
 }
 
 // Exposure says how far its global locks protect the values of a query, if the coordinator does not track reads.
@@ -261,7 +263,8 @@ type Decision struct {
 }
 
 const (
-	// MaxAttempts limits the attempts at one statement.
+	// MaxAttempts limits the attempts at one statement. One that other transactions have spoiled goes on while it has time, because
+	// it may have no alternative to a quiet moment.
 	MaxAttempts = 16
 	// MaxDirtyRuns is the number of runs after which a query stops hoping for a quiet moment. It might never get one from
 	// rows that writers pass from one to the next.
@@ -275,7 +278,7 @@ func Decide(f Facts, h History) Decision {
 		return Decision{Method: Direct}
 	case f.Shape == NoQuery:
 		return Decision{Method: Guard}
-	case h.Attempts >= MaxAttempts:
+	case h.Attempts >= MaxAttempts && !(f.HasTime && h.DirtyRuns > 0):
 		return Decision{Refusal: KeepsChanging}
 	}
 	d := choose(f, h)

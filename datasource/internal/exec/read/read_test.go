@@ -16,7 +16,7 @@ func eachDecision(t *testing.T, check func(Facts, History, Decision) bool) {
 		f := Facts{
 			Need: Need(random.IntN(4)), Shape: Shape(random.IntN(4)), View: View(random.IntN(3)), Coordinator: Coordinator(random.IntN(3)),
 			Transaction: Transaction(random.IntN(3)), Rerun: Rerun(random.IntN(3)), Identified: coin(), ReadOnly: coin(), MayLock: coin(),
-			KeepsLocks: coin(), HasSpare: coin(), UsedSpare: coin(),
+			KeepsLocks: coin(), HasSpare: coin(), UsedSpare: coin(), HasTime: coin(),
 		}
 		h := History{Expected: Outcome(random.IntN(256)) & (Undecided | Busy | Long)}
 		for range MaxAttempts + 1 {
@@ -34,7 +34,7 @@ func TestOnlyAStatementWithoutANeedRunsUnchecked(t *testing.T) {
 
 func TestEveryQueryEnds(t *testing.T) {
 	eachDecision(t, func(f Facts, h History, d Decision) bool {
-		isLast := h.Attempts == MaxAttempts && f.Need != None && f.Shape != NoQuery
+		isLast := h.Attempts == MaxAttempts && (!f.HasTime || h.DirtyRuns == 0) && f.Need != None && f.Shape != NoQuery
 		return (d.Method == Refuse) == (d.Refusal != 0) && (!isLast || d.Method == Refuse)
 	})
 }

@@ -36,6 +36,8 @@ type Cache struct {
 	cannotList atomic.Bool
 	// transit is the duration of a recent request to the coordinator.
 	transit atomic.Int64
+	// rollbackAt is the last time at which a search has met a rollback, or nil.
+	rollbackAt atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
 	records aging.Map[undolog.Key, *record]
@@ -47,6 +49,12 @@ type Cache struct {
 
 // ListsWriters reports whether the coordinator has listed writers when it was last asked.
 func (c *Cache) ListsWriters() bool { return !c.cannotList.Load() }
+
+// ExpectsRollbacks reports whether a search has met a rollback in the last minute.
+func (c *Cache) ExpectsRollbacks() bool {
+	at := c.rollbackAt.Load()
+	return at != nil && time.Since(*at) < time.Minute
+}
 
 // noteTransit keeps the longest recent duration.
 func (c *Cache) noteTransit(d time.Duration) {

@@ -85,8 +85,9 @@ func (b *branch) key() undolog.Key { return undolog.Key{XID: b.XID, BranchID: b.
 // Findings is the result of a Search.
 type Findings struct {
 	committed.Verdict
-	// Listed is set if the statement's tables had any writer.
-	Listed bool
+	// Listed is set if the statement's tables had any writer. MetRollback is set if one of them is rolling back or has rolled back,
+	// even if the search ignores that state.
+	Listed, MetRollback bool
 
 	search   *Search
 	view     View
@@ -125,6 +126,10 @@ func (s *Search) find(ctx context.Context, v View, reply *Reply, skipsWhole bool
 			return nil, err
 		}
 	}
+	f.MetRollback = slices.ContainsFunc(list.branches, (*branch).rollsBack)
+	if f.MetRollback {
+		s.Cache.rollbackAt.Store(new(time.Now()))
+	}
 	f.judge()
 	if f.partial && v.Access != SameRows && !slices.Contains(s.Ignores, ext.WriterUndone) {
 		f.Spoiled = true
@@ -139,10 +144,12 @@ func (b *branch) isRelevantCommit() bool {
 	return b.Record == committed.Relevant && b.State == ext.WriterCommitted
 }
 
-// isRestored reports whether a rollback has left nothing of the branch. The database knows that before the coordinator does.
-func (b *branch) isRestored() bool {
-	return b.Record == committed.Missing && (b.State == ext.WriterRollingBack || b.State == ext.WriterUndone)
+func (b *branch) rollsBack() bool {
+	return b.State == ext.WriterRollingBack || b.State == ext.WriterUndone
 }
+
+// isRestored reports whether a rollback has left nothing of the branch. The database knows that before the coordinator does.
+func (b *branch) isRestored() bool { return b.Record == committed.Missing && b.rollsBack() }
 
 func withoutWhole(branches []*branch) []*branch {
 	if !slices.ContainsFunc(branches, func(b *branch) bool { return b.State == ext.WriterCommitted }) {

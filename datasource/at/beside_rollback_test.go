@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
 )
 
 // A rollback may be slow to restore its rows, or to report that it has. That must not fail a statement, even if the rollback
@@ -60,6 +61,92 @@ func TestASlowRollbackFailsNoStatement(t *testing.T) {
 	})
 	delete(parts, "SQLite")
 	testenv.Together(t, parts)
+}
+
+// Even in a write, InnoDB lets a SELECT of a stored function read the snapshot, and lock nothing.
+func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
+	const change, total = "INSERT INTO parcel VALUES (7, 60, 0)", "100"
+	parts := partsOnEach(settings{}, parcels, func(t *testing.T, e *env) {
+		e.run("CREATE FUNCTION total() RETURNS INT READS SQL DATA BEGIN DECLARE n INT; SELECT sum(weight) INTO n FROM parcel; RETURN n; END")
+		for _, statement := range []string{"UPDATE rate SET fee = total() WHERE id = 1", "REPLACE INTO rate VALUES (1, total())"} {
+			t.Run("before a later "+statement, func(t *testing.T) {
+				e.in(t).resetParcels()
+				writer, x := e.global()
+				e.exec(writer, change)
+				ctx, own := e.global()
+				defer e.tc.rollback(own)
+				tx, err := e.db.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				defer tx.Rollback()
+				require.NoError(t, tx.QueryRow("SELECT fee FROM rate WHERE id = 1").Scan(new(int))) // begins the snapshot
+				e.tc.rollback(x)
+				_, err = tx.Exec(statement)
+				require.ErrorIs(t, err, rm.ErrLockConflict)
+			})
+			t.Run("right after an autocommit "+statement, func(t *testing.T) {
+				e.in(t).resetParcels()
+				writer, x := e.global()
+				e.exec(writer, change)
+				e.tc.beforeListing(1, func() { e.tc.rollback(x) })
+				ctx, own := e.global()
+				defer e.tc.rollback(own)
+				e.exec(ctx, statement)
+				require.Equal(t, total, strings.TrimSpace(e.dump("SELECT fee FROM rate")))
+			})
+		}
+		t.Run("right after a locking read", func(t *testing.T) {
+			e.in(t).resetParcels()
+			writer, x := e.global()
+			e.exec(writer, change)
+			e.tc.beforeListing(1, func() { e.tc.rollback(x) })
+			ctx, own := e.global()
+			defer e.tc.rollback(own)
+			var got string
+			require.NoError(t, e.db.QueryRowContext(ctx, "SELECT total() FROM rate WHERE id = 1 FOR UPDATE").Scan(&got))
+			require.Equal(t, total, got)
+		})
+		e.in(t)
+	})
+	delete(parts, "SQLite")
+	delete(parts, "PostgreSQL")
+	testenv.Together(t, parts)
+}
+
+// Another transaction can both write and roll back while one statement runs. Its rows are then unknown, so the statement must run
+// again, although its tables were quiet when it began.
+func TestABriefRollbackFailsNoStatement(t *testing.T) {
+	parts := partsOnEach(settings{}, parcels, func(t *testing.T, e *env) {
+		e.resetParcels()
+		run := func() (string, error) {
+			e.tc.beforeListing(2, func() { // The first listing comes before the statement.
+				writer, x := e.global()
+				e.exec(writer, "UPDATE parcel SET weight = 11 WHERE id = 2")
+				e.tc.rollback(x)
+			})
+			ctx, own := e.global()
+			defer e.tc.rollback(own)
+			return afterOwnChange(ctx, e.db, sql.LevelReadCommitted, "UPDATE parcel SET fee = 1 WHERE weight > 20")
+		}
+		if _, err := run(); err != nil { // A data source that has met no rollback yet sets no savepoint.
+			require.ErrorIs(t, err, rm.ErrLockConflict)
+		}
+		got, err := run()
+		require.NoError(t, err)
+		require.Equal(t, "2", got)
+	})
+	delete(parts, "SQLite")
+	testenv.Together(t, parts)
+}
+
+// beforeListing calls f once, before the coordinator answers the nth next request for the writers of a table.
+func (c *coordinator) beforeListing(n int, f func()) {
+	c.listing = func() {
+		n--
+		if n == 0 {
+			c.listing = nil
+			f()
+		}
+	}
 }
 
 // afterOwnChange runs a statement in a local transaction that cannot restart. It returns its value, or its count of rows.
