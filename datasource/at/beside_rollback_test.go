@@ -68,39 +68,69 @@ func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
 	const change, total = "INSERT INTO parcel VALUES (7, 60, 0)", "100"
 	parts := partsOnEach(settings{}, parcels, func(t *testing.T, e *env) {
 		e.run("CREATE FUNCTION total() RETURNS INT READS SQL DATA BEGIN DECLARE n INT; SELECT sum(weight) INTO n FROM parcel; RETURN n; END")
-		for _, statement := range []string{"UPDATE rate SET fee = total() WHERE id = 1", "REPLACE INTO rate VALUES (1, total())"} {
+		e.run("CREATE FUNCTION latest() RETURNS INT READS SQL DATA RETURN (SELECT sum(weight) FROM parcel)")
+		e.run("CREATE VIEW rate_total AS SELECT id, fee, total() AS total FROM rate")
+		e.run("CREATE VIEW weights AS SELECT sum(weight) AS total FROM parcel")
+		statements := []string{
+			"UPDATE rate SET fee = total() WHERE id = 1",
+			"REPLACE INTO rate VALUES (1, total())",
+			"UPDATE rate_total SET fee = total WHERE id = 1",
+			"UPDATE rate SET fee = 100 WHERE latest() = 100",
+		}
+		if e.server() == "MariaDB" {
+			statements = append(statements, "UPDATE rate SET fee = 100 WHERE (SELECT total FROM weights) = 100")
+		}
+		// begin returns the context of a global transaction, and the XID of another one that has made the change.
+		begin := func(t *testing.T) (_ context.Context, other string) {
+			e.in(t).resetParcels()
+			writer, other := e.global()
+			e.exec(writer, change)
+			ctx, own := e.global()
+			t.Cleanup(func() { e.tc.release(own) })
+			return ctx, other
+		}
+		// oldSnapshot returns a local transaction whose snapshot holds the change, which has been rolled back.
+		oldSnapshot := func(t *testing.T) *sql.Tx {
+			ctx, other := begin(t)
+			tx, err := e.db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			t.Cleanup(func() { _ = tx.Rollback() })
+			require.NoError(t, tx.QueryRow("SELECT fee FROM rate WHERE id = 1").Scan(new(int)))
+			e.tc.rollback(other)
+			return tx
+		}
+		fee := func() string { return strings.TrimSpace(e.dump("SELECT fee FROM rate")) }
+
+		for _, statement := range statements {
 			t.Run("before a later "+statement, func(t *testing.T) {
-				e.in(t).resetParcels()
-				writer, x := e.global()
-				e.exec(writer, change)
-				ctx, own := e.global()
-				defer e.tc.rollback(own)
-				tx, err := e.db.BeginTx(ctx, nil)
-				require.NoError(t, err)
-				defer tx.Rollback()
-				require.NoError(t, tx.QueryRow("SELECT fee FROM rate WHERE id = 1").Scan(new(int))) // begins the snapshot
-				e.tc.rollback(x)
-				_, err = tx.Exec(statement)
+				_, err := oldSnapshot(t).Exec(statement)
 				require.ErrorIs(t, err, rm.ErrLockConflict)
 			})
 			t.Run("right after an autocommit "+statement, func(t *testing.T) {
-				e.in(t).resetParcels()
-				writer, x := e.global()
-				e.exec(writer, change)
-				e.tc.beforeListing(1, func() { e.tc.rollback(x) })
-				ctx, own := e.global()
-				defer e.tc.rollback(own)
+				ctx, other := begin(t)
+				e.tc.beforeListing(1, func() { e.tc.rollback(other) })
 				e.exec(ctx, statement)
-				require.Equal(t, total, strings.TrimSpace(e.dump("SELECT fee FROM rate")))
+				require.Equal(t, total, fee())
 			})
 		}
+		t.Run("before a later write that sees the latest rows", func(t *testing.T) {
+			tx := oldSnapshot(t)
+			_, err := tx.Exec("UPDATE rate SET fee = latest() WHERE id = 1")
+			require.NoError(t, err)
+			require.NoError(t, tx.Commit())
+			require.Equal(t, total, fee())
+		})
+		t.Run("before a query that follows a change of another table", func(t *testing.T) {
+			tx := oldSnapshot(t)
+			_, err := tx.Exec("UPDATE box SET fee = 1 WHERE id = 5")
+			require.NoError(t, err)
+			var got string
+			require.NoError(t, tx.QueryRow("SELECT total()").Scan(&got))
+			require.Equal(t, total, got)
+		})
 		t.Run("right after a locking read", func(t *testing.T) {
-			e.in(t).resetParcels()
-			writer, x := e.global()
-			e.exec(writer, change)
-			e.tc.beforeListing(1, func() { e.tc.rollback(x) })
-			ctx, own := e.global()
-			defer e.tc.rollback(own)
+			ctx, other := begin(t)
+			e.tc.beforeListing(1, func() { e.tc.rollback(other) })
 			var got string
 			require.NoError(t, e.db.QueryRowContext(ctx, "SELECT total() FROM rate WHERE id = 1 FOR UPDATE").Scan(&got))
 			require.Equal(t, total, got)

@@ -143,7 +143,7 @@ const postgresExpressionsQuery = `WITH RECURSIVE tree (oid) AS (
 	ORDER BY 2`
 
 // expressionHazards returns a hazard for each default, constraint and policy of a table that calls a function whose work a
-// rollback would not undo. Only PostgreSQL lets these call stored functions.
+// rollback would not undo. It also sets t.Readers. Only PostgreSQL lets these call stored functions.
 func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards []schema.Hazard, _ error) {
 	if c.catalogue.expressionsQuery == "" {
 		return nil, nil
@@ -163,6 +163,9 @@ func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.T
 		if err := cmp.Or(r.err, c.follow(ctx, conn, &f, calls, nil)); err != nil {
 			return nil, err
 		}
+		if err := c.addReaders(ctx, conn, t, column, calls); err != nil {
+			return nil, err
+		}
 		culprit := cmp.Or(f.Writer, f.External, f.Dynamic)
 		if culprit == "" {
 			continue
@@ -179,4 +182,21 @@ func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.T
 		hazards = append(hazards, h)
 	}
 	return hazards, nil
+}
+
+// addReaders adds the calls that may read tables to t.Readers.
+func (c *Cache) addReaders(ctx context.Context, conn Queryer, t *schema.Table, column string, calls []sqlparse.Call) error {
+	for _, call := range calls {
+		if call.Relation {
+			continue
+		}
+		reads, err := FunctionReads(ctx, conn, c.dialect, call)
+		if err != nil {
+			return err
+		}
+		if reads.Any() {
+			t.Readers = append(t.Readers, schema.Reader{Schema: call.Schema, Function: call.Name, Column: column})
+		}
+	}
+	return nil
 }

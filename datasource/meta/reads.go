@@ -54,6 +54,8 @@ type Reads struct {
 	Relations []sqlparse.Call
 	// Anything is set if its body is hidden, or runs SQL that AT cannot see.
 	Anything bool
+	// Selects is set if it may run a SELECT statement or a cursor, rather than only subqueries.
+	Selects bool
 }
 
 // Any reports whether the function may read a table.
@@ -84,6 +86,8 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 			}
 			reads.Relations = append(reads.Relations, relations...)
 			reads.Anything = reads.Anything || !known
+			mentions := func(word string) bool { return sqlparse.Mentions(d, 0, body, word) }
+			reads.Selects = reads.Selects || mentions("INTO") || mentions("FOR") // A cursor and MariaDB's loop both have FOR.
 			// Queue the calls in the body, except those that are already in the list.
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}

@@ -143,6 +143,15 @@ type Table struct {
 	// Leftovers lists the reasons why some changes may have side effects that a rollback would leave behind. Unlike
 	// Hazards, they do not affect the table's own rows, and matter only in a global transaction.
 	Leftovers []Hazard
+	// Readers lists the functions that read tables, and that the table's defaults, constraints and policies call.
+	Readers []Reader
+}
+
+// Reader is a call of a stored function that may read tables.
+type Reader struct {
+	Schema, Function string
+	// Column names the column whose default has the call. It is empty for a constraint or a policy.
+	Column string
 }
 
 // FullName returns the name that identifies the table in lock keys and row images. As in Java, it is "schema.table", or

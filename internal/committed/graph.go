@@ -202,15 +202,15 @@ func (p *Plan) addText(t *text, g *group) (*source, error) {
 		}
 	}
 	for _, call := range t.tree.Whole().Calls() {
-		if err := p.addFunction(call); err != nil {
+		if err := p.addFunction(call, t.own && p.onlyAssigns(call.Name)); err != nil {
 			return nil, err
 		}
 	}
 	return result, nil
 }
 
-// addFunction adds the tables that a stored function reads.
-func (p *Plan) addFunction(call sqlparse.Call) error {
+// addFunction adds the tables that a stored function reads. isAssigned is true if its result only fills a column.
+func (p *Plan) addFunction(call sqlparse.Call, isAssigned bool) error {
 	if slices.Contains(p.followed, call) {
 		return nil
 	}
@@ -220,15 +220,38 @@ func (p *Plan) addFunction(call sqlparse.Call) error {
 		return err
 	}
 	p.ReadsAnything = p.ReadsAnything || f.ReadsAnything
-	p.callsReader = p.callsReader || f.ReadsAnything || len(f.Reads) > 0
+	if !f.ReadsAnything && len(f.Reads) == 0 {
+		return nil
+	}
+	p.callsReader = true
 	first := len(p.occurrences)
 	for _, name := range f.Reads {
 		if err := p.addWhole(name); err != nil {
 			return err
 		}
 	}
-	for _, o := range p.occurrences[first:] {
-		o.inFunction = true
+	if f.Selects || f.ReadsAnything || !isAssigned {
+		p.noteSnapshotReader(InFunction, first)
+	}
+	return nil
+}
+
+// addReaders adds the functions that a write calls through the defaults and constraints of its tables.
+func (p *Plan) addReaders(w writeBlock) error {
+	targets, err := p.targetsOf(w)
+	if err != nil || w.block.Kind == sqlparse.Delete {
+		return err
+	}
+	for _, target := range targets {
+		for _, r := range target.table.Readers {
+			isOmitted := w.block.Into != nil && !slices.ContainsFunc(w.block.Columns, equalFold(r.Column))
+			if r.Column != "" && !isOmitted && countName(p.Tree.Whole(), "default") == 0 {
+				continue
+			}
+			if err := p.addFunction(sqlparse.Call{Schema: r.Schema, Name: r.Function}, false /* isAssigned */); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -380,10 +403,11 @@ func (p *Plan) addBlock(b *sqlparse.QueryBlock, outer *scope, g *group) (*scope,
 			return nil, err
 		}
 	}
-	if b.Kind != sqlparse.Read && b.Kind != sqlparse.Local {
-		p.writes = append(p.writes, write)
+	if b.Kind == sqlparse.Read || b.Kind == sqlparse.Local {
+		return s, nil
 	}
-	return s, nil
+	p.writes = append(p.writes, write)
+	return s, p.addReaders(write)
 }
 
 // noteWholeRows marks the tables that a block uses through a star or as a value, as in row_to_json(t).
@@ -531,6 +555,9 @@ func (p *Plan) addRelation(item *sqlparse.FromItem, in *text, g *group) (*source
 			if in.own {
 				p.views = append(p.views, viewUse{item, tree})
 			}
+			if p.mayBeCombinedInCondition(tree) {
+				defer p.noteSnapshotReader(InCombinedView, len(p.occurrences))
+			}
 			return p.addText(&text{tree: tree, asCaller: in.asCaller && r.AsCaller, inView: in.own || in.inView}, g)
 		}
 		p.ReadsAnything = true
@@ -575,7 +602,7 @@ func (p *Plan) addPolicy(o *occurrence) error {
 		}
 	}
 	for _, call := range tree.Whole().Calls() {
-		if err := p.addFunction(call); err != nil {
+		if err := p.addFunction(call, false /* isAssigned */); err != nil {
 			return err
 		}
 	}

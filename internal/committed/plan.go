@@ -68,6 +68,8 @@ type Function struct {
 	// Reads lists the relations that the function may read, unless ReadsAnything is set.
 	Reads         []sqlparse.Call
 	ReadsAnything bool
+	// Selects is set if it may run a SELECT statement or a cursor, rather than only subqueries.
+	Selects bool
 }
 
 // Plan describes the ways in which a statement depends on the rows of tables.
@@ -93,6 +95,8 @@ type Plan struct {
 	followed []sqlparse.Call
 	// callsReader is set if one of these functions may read tables.
 	callsReader bool
+	// snapshotReaders is the union of all unlockedIn. It also covers functions whose tables are unknown.
+	snapshotReaders SnapshotReader
 	// inWitness is set while addWitness runs.
 	inWitness bool
 }
@@ -141,8 +145,8 @@ type occurrence struct {
 	allColumns bool
 	// inLockedView is set if the statement locks the table's rows through a view.
 	inLockedView bool
-	// inFunction is set if a stored function reads the table.
-	inFunction bool
+	// unlockedIn is set if a write on InnoDB may read the table from its snapshot.
+	unlockedIn SnapshotReader
 }
 
 // Analyze returns the plan for the rows that a statement reads or selects for its changes.
@@ -183,15 +187,6 @@ func (p *Plan) IgnoreOuterTables() {
 func (p *Plan) IgnoreOwnTables() {
 	for _, o := range p.occurrences {
 		if o.item != nil {
-			o.role = joinedOnly
-		}
-	}
-}
-
-// IgnoreAllButFunctions removes all tables but those that stored functions read.
-func (p *Plan) IgnoreAllButFunctions() {
-	for _, o := range p.occurrences {
-		if !o.inFunction {
 			o.role = joinedOnly
 		}
 	}

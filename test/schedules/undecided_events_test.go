@@ -64,9 +64,6 @@ func (s *stage) checkBesideTransfers(t trial) (failure string) {
 		case mayRefuse(s.server, t, ending{}), s.server == postgreSQL && t.style.level == s.server.levels[1] && t.style.place.later:
 			// If a commit overlaps the start of an old snapshot, their order is unknown.
 			continue
-		case t.style.level == sql.LevelRepeatableRead && t.style.place.later && t.style.place.own && t.topic.name == "totals_function":
-			// Only the old snapshot shows B's own changes to a stored function.
-			continue
 		default:
 			failure = refusal
 		}

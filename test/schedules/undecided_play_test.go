@@ -1,6 +1,7 @@
 package schedules
 
 import (
+	"database/sql"
 	"fmt"
 	"slices"
 	"strings"
@@ -283,6 +284,8 @@ func mayRefuse(srv *server, t trial, e ending) bool {
 		return false
 	case t.topic.crash, t.topic.first && t.style.place.later:
 		return true
+	case t.topic.name == "totals_function" && t.style.level == sql.LevelRepeatableRead && t.style.place.later && t.style.place.own:
+		return true // Only the old snapshot shows B's own changes to a stored function.
 	case t.topic.value("save") != "":
 		return t.topic.stale && e.commit || e.outlasts || frozen && t.style.place.local && !t.topic.apart
 	case t.topic.simple:

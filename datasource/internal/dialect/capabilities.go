@@ -23,6 +23,8 @@ type Capabilities struct {
 	ScanLocks bool
 	// GapLocks means that under REPEATABLE READ, a locking read also keeps other transactions from adding matching rows.
 	GapLocks bool
+	// ViewsUseSnapshot means that a locking read sees the snapshot in a view that the server cannot merge into it.
+	ViewsUseSnapshot bool
 	// UnionLookups means that rows are best locked by a UNION with one SELECT for each key.
 	UnionLookups bool
 	// NamesLockedTables means that a locking clause beside a table function must list the other tables, as in FOR UPDATE OF a.

@@ -98,6 +98,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 // here, because the caller's dialect.ProbeSession reports the transient ones.
 func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, version string) {
 	d.caps.CatalogSnapshots = !strings.Contains(version, "MariaDB")
+	d.caps.ViewsUseSnapshot = strings.Contains(version, "MariaDB")
 	d.caps.InsertReturns = versionsWithReturning.MatchString(version)
 
 	// Pipelining is unsafe on Galera: a node may abort a transaction between two statements of one text, report

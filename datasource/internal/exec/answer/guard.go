@@ -74,7 +74,20 @@ func (a *Checker) newSearch(ctx context.Context, s *strategy.Step, p *committed.
 
 // namesRowsOfOneTable reports whether a query reads nothing but rows that it names by key.
 func namesRowsOfOneTable(s *strategy.Step, selections []*strategy.Selection) bool {
-	return len(selections) == 1 && s.Statement.Reads.IsOfOneTable() && namesRows(selections[0].Step)
+	return len(selections) == 1 && s.Statement.Reads.IsOfOneTable() && namesRows(selections[0].Step) && !mayReadUnnamed(selections[0].Step)
+}
+
+// mayReadUnnamed reports whether the definition of a statement's only table may make it read further tables.
+func mayReadUnnamed(s *strategy.Step) bool {
+	t := s.Targets[0]
+	if t.View != nil || len(t.Table.Readers) > 0 && plan.Writes(s.Statement) {
+		return true
+	}
+	if t.Table.Visible == "" {
+		return false
+	}
+	_, calls := sqlparse.Body(s.Dialect.ID(), t.Table.Visible)
+	return slices.ContainsFunc(calls, func(c sqlparse.Call) bool { return c.Name != "current_setting" })
 }
 
 // namesRows reports whether a planned statement has one table, whose rows it names by key.
@@ -175,7 +188,7 @@ func (a *Checker) awaitConstraints(ctx context.Context, s *strategy.Step) (err e
 func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections []*strategy.Selection) (*undecided.Search, error) {
 	named := namesRows(s)
 	switch {
-	case s.Reading.Method != read.Guard, s.Facts.Shape == read.NoQuery && named:
+	case s.Reading.Method != read.Guard, s.Facts.Shape == read.NoQuery && named && !mayReadUnnamed(s):
 		return nil, nil
 	case s.Facts.Shape != read.InWrite && s.Facts.Shape != read.NoQuery && namesRowsOfOneTable(s, selections):
 		return nil, nil
@@ -191,7 +204,7 @@ func (a *Checker) conditionsOf(ctx context.Context, s *strategy.Step, selections
 	if named && plan.Writes(s.Statement) || skipsLocked {
 		p.IgnoreLocked()
 	}
-	if skipsLocked && s.ListsRows() {
+	if named && plan.Writes(s.Statement) || skipsLocked && s.ListsRows() {
 		p.IgnoreLockedViews()
 	}
 	if p.Empty() {
@@ -355,7 +368,7 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 			continue
 		}
 		// Only a query can show a part of a transaction. A write merely takes turns with it at each row.
-		if search == constraints || s.Facts.Shape == read.NoQuery {
+		if search == constraints || s.Facts.Shape == read.NoQuery && !search.Plan.CallsReader() {
 			search.Ignores = append(search.Ignores, ext.WriterCommitted)
 		}
 		if a.keepsRowsStable(ctx, s) {
@@ -374,8 +387,7 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 		}
 	}
 	// A snapshot that begins with the statement can differ from the search above only by a rollback that it has ignored.
-	mayDiffer := s.Facts.Transaction == read.Used || metRollback && len(all) == 0
-	if err != nil || g.conditions == nil || s.Facts.View != read.InnoDBSnapshot || !mayDiffer {
+	if err != nil || g.conditions == nil || a.state.Restartable() && !metRollback {
 		return all, err
 	}
 	found, err := a.findInSnapshot(ctx, s)
@@ -383,35 +395,6 @@ func (a *Checker) findAfter(ctx context.Context, s *strategy.Step, statementErr 
 		all = append(all, found)
 	}
 	return all, err
-}
-
-// findInSnapshot returns the changes that a statement has seen in InnoDB's snapshot, or nil. Its locked tables show their latest
-// rows. But a function may show the snapshot, with a change that has since been rolled back. So may a subquery or a view of a
-// locking read.
-func (a *Checker) findInSnapshot(ctx context.Context, s *strategy.Step) (*undecided.Findings, error) {
-	reads, writes := s.Statement.Reads, plan.Writes(s.Statement)
-	if writes && !a.guard.conditions.Plan.CallsReader() || !writes && reads.Lock == "" && reads.Omitted == nil {
-		return nil, nil
-	}
-	p, err := a.analyze(s, a.tx.Catalog(ctx))
-	if err != nil {
-		return nil, err
-	}
-	p.IgnoreOuterTables()
-	if writes {
-		p.IgnoreAllButFunctions()
-	}
-	if s.ListsRows() {
-		p.IgnoreLockedViews()
-	}
-	if s.ListsRows() && reads.Omitted == nil && !s.LeavesReadTablesUnlocked() { // AT has added locks to the subqueries.
-		p.IgnoreOwnTables()
-	}
-	if p.Empty() {
-		return nil, nil
-	}
-	view := undecided.View{From: a.tx.Began(), To: cmp.Or(a.conn.SnapshotBy(), time.Now()), Access: undecided.SameRows, InTransaction: true}
-	return a.newSearch(ctx, s, p).Find(ctx, view, nil)
 }
 
 // findAfterSegment is like findAfter for the statements of a segment. It needs one request for all their constraints, and one for
@@ -533,7 +516,7 @@ func (a *Checker) settle(ctx context.Context, s *strategy.Step, found *undecided
 
 func errRolledBack(s *strategy.Step) error {
 	return fmt.Errorf("the statement [%s]: %w; roll the local transaction back, and run it again: %w", summaryOf(s), ErrWrong,
-		&rm.LockConflict{Message: "another transaction has rolled back a change that the statement has met"})
+		&rm.LockConflict{Message: "its transaction has rolled back, or the statement has seen only a part of it"})
 }
 
 // recordScan has the coordinator remember the tables of a guarded query whose rows are unlisted.

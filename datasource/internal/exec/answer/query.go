@@ -180,7 +180,7 @@ func (q *Query) namesAllRows() bool {
 	}
 	sel := q.selections[0]
 	t := sel.Targets[0]
-	if len(sel.Names(t)) > sel.MaxRows() || t.View != nil && q.hasComputedColumn() {
+	if len(sel.Names(t)) > sel.MaxRows() {
 		return false
 	}
 	return !strategy.HasSharedCounters(t.Table) || q.repeatable() || !strategy.UsesCounter(q.selections, t.Table)

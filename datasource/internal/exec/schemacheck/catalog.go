@@ -89,7 +89,10 @@ func (c *resolver) function(ctx context.Context, call sqlparse.Call) (committed.
 		return committed.Function{}, err
 	}
 	anything := f.Reads.Anything || f.Dynamic != ""
-	return committed.Function{Repeatable: !anything && !f.Reads.Any() && f.Effects == meta.Effects{}, Reads: f.Reads.Relations, ReadsAnything: anything}, nil
+	return committed.Function{
+		Repeatable: !anything && !f.Reads.Any() && f.Effects == meta.Effects{},
+		Reads:      f.Reads.Relations, ReadsAnything: anything, Selects: f.Reads.Selects,
+	}, nil
 }
 
 func (c *resolver) relation(ctx context.Context, schemaName, name string) (committed.Relation, error) {

@@ -328,6 +328,18 @@ var ownBranch committed.Branch
 // Changes implements committed.Own.
 func (o *Own) Changes(t *schema.Table) []committed.BranchChange { return o.of(t).all }
 
+// mayHideChanges reports whether Changes may miss a change of the relation. An undescribed one is often no table at all, but a
+// variable of a function.
+func (o *Own) mayHideChanges(r committed.Relation) bool {
+	if r.Table != nil {
+		return o.of(r.Table).opaque
+	}
+	name := r.Name[strings.LastIndexByte(r.Name, '.')+1:]
+	return slices.ContainsFunc(o.Journal.Tables(), func(t *schema.Table) bool {
+		return strings.EqualFold(t.Name, name) || t.Root != "" || t.Partitioned
+	})
+}
+
 // Written converts the changes of one statement.
 func Written(entries []rollback.Change) committed.Changes {
 	written := committed.Changes{}

@@ -48,7 +48,7 @@ func (s *Search) Overlay(ctx context.Context, v View) (own committed.Overlay, _ 
 			return own, errUnknown
 		}
 	}
-	if slices.ContainsFunc(s.Plan.Relations(), func(r committed.Relation) bool { return r.Table == nil || s.Own.of(r.Table).opaque }) {
+	if slices.ContainsFunc(s.Plan.Relations(), s.Own.mayHideChanges) {
 		return own, errUnknown
 	}
 	own = s.OwnChanges()
