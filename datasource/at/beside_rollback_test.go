@@ -128,6 +128,31 @@ func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
 			require.NoError(t, tx.QueryRow("SELECT total()").Scan(&got))
 			require.Equal(t, total, got)
 		})
+		t.Run("while a second attempt waits for a commit", func(t *testing.T) {
+			e.in(t).resetParcels()
+			write := func(statement string) (xid string) {
+				ctx, xid := e.global()
+				e.exec(ctx, statement)
+				return xid
+			}
+			first, undone := write("INSERT INTO parcel VALUES (8, 1, 0)"), ""
+			e.tc.listing = func(q *ext.WriterQuery) {
+				switch {
+				case q.Await != "": // Every awaited transaction commits.
+					e.tc.release(q.Await)
+					if q.Await == first {
+						undone = write(change)
+						write("INSERT INTO parcel VALUES (9, 2, 0)")
+					}
+				case undone != "":
+					e.tc.rollback(undone)
+					undone = ""
+				}
+			}
+			defer func() { e.tc.listing = nil }()
+			defer e.tc.release(write(statements[0]))
+			require.Equal(t, "103", fee())
+		})
 		t.Run("right after a locking read", func(t *testing.T) {
 			ctx, other := begin(t)
 			e.tc.beforeListing(1, func() { e.tc.rollback(other) })
@@ -170,7 +195,7 @@ func TestABriefRollbackFailsNoStatement(t *testing.T) {
 
 // beforeListing calls f once, before the coordinator answers the nth next request for the writers of a table.
 func (c *coordinator) beforeListing(n int, f func()) {
-	c.listing = func() {
+	c.listing = func(*ext.WriterQuery) {
 		n--
 		if n == 0 {
 			c.listing = nil

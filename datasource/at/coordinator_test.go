@@ -42,7 +42,7 @@ type coordinator struct {
 	// checking is called for each check of a read, inside of mu.
 	checking func()
 	// listing is called without the lock, before each request for writers.
-	listing func()
+	listing func(*ext.WriterQuery)
 }
 
 // writer is a branch that has changed the tables of its lock key.
@@ -138,7 +138,7 @@ func (c *coordinator) TracksReads(context.Context) (bool, error) { return true, 
 // CheckRead reports whether another transaction holds a row that a query has read, and lists the writers of its tables.
 func (c *coordinator) CheckRead(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	if c.listing != nil && read.Writers != nil && !read.Writers.BeginsScan {
-		c.listing()
+		c.listing(read.Writers)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
