@@ -80,7 +80,7 @@ func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
 		if e.server() == "MariaDB" {
 			statements = append(statements, "UPDATE rate SET fee = 100 WHERE (SELECT total FROM weights) = 100")
 		}
-		// begin returns the context of a global transaction, and the XID of another one that has made the change.
+		// begin returns the context of a global transaction, and the XID of an open writer of the change.
 		begin := func(t *testing.T) (_ context.Context, other string) {
 			e.in(t).resetParcels()
 			writer, other := e.global()

@@ -263,8 +263,8 @@ type Decision struct {
 }
 
 const (
-	// MaxAttempts limits the attempts at one statement. One that other transactions have spoiled goes on while it has time, because
-	// it may have no alternative to a quiet moment.
+	// MaxAttempts limits the attempts at one statement. After a dirty run, the statement's deadline applies instead, because
+	// a query that cannot be rewritten must retry until no writer overlaps it.
 	MaxAttempts = 16
 	// MaxDirtyRuns is the number of runs after which a query stops hoping for a quiet moment. It might never get one from
 	// rows that writers pass from one to the next.
