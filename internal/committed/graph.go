@@ -202,15 +202,15 @@ func (p *Plan) addText(t *text, g *group) (*source, error) {
 		}
 	}
 	for _, call := range t.tree.Whole().Calls() {
-		if err := p.addFunction(call, t.own && p.onlyAssigns(call.Name)); err != nil {
+		if err := p.addFunction(call, t.own); err != nil {
 			return nil, err
 		}
 	}
 	return result, nil
 }
 
-// addFunction adds the tables that a stored function reads. isAssigned is true if its result only fills a column.
-func (p *Plan) addFunction(call sqlparse.Call, isAssigned bool) error {
+// addFunction adds the tables that a stored function reads. own is true if the statement itself has the call.
+func (p *Plan) addFunction(call sqlparse.Call, own bool) error {
 	if slices.Contains(p.followed, call) {
 		return nil
 	}
@@ -230,7 +230,7 @@ func (p *Plan) addFunction(call sqlparse.Call, isAssigned bool) error {
 			return err
 		}
 	}
-	if f.Selects || f.ReadsAnything || !isAssigned {
+	if f.Selects || f.ReadsAnything || !own || !p.onlyAssigns(call.Name) {
 		p.noteSnapshotReader(InFunction, first)
 	}
 	return nil
@@ -248,7 +248,7 @@ func (p *Plan) addReaders(w writeBlock) error {
 			if r.Column != "" && !isOmitted && countName(p.Tree.Whole(), "default") == 0 {
 				continue
 			}
-			if err := p.addFunction(sqlparse.Call{Schema: r.Schema, Name: r.Function}, false /* isAssigned */); err != nil {
+			if err := p.addFunction(sqlparse.Call{Schema: r.Schema, Name: r.Function}, false /* own */); err != nil {
 				return err
 			}
 		}
@@ -602,7 +602,7 @@ func (p *Plan) addPolicy(o *occurrence) error {
 		}
 	}
 	for _, call := range tree.Whole().Calls() {
-		if err := p.addFunction(call, false /* isAssigned */); err != nil {
+		if err := p.addFunction(call, false /* own */); err != nil {
 			return err
 		}
 	}
