@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -151,6 +152,10 @@ func (q *Query) ask(ctx context.Context, r *queryRun) error {
 	r.request.Writers = nil
 	if r.listsWriters {
 		r.request.Writers = q.search.Request(r.view)
+	}
+	if r.request.Writers != nil && r.rewritten && r.view.Access == undecided.SameRows {
+		// The run has dealt with all writers. If it lists none, the coordinator records the read without a second request.
+		r.request.Writers.After = math.MaxInt64
 	}
 	if r.keys.Empty() && r.request.Writers == nil && len(r.request.Tables) == 0 && !q.repeatable() {
 		r.clean = true

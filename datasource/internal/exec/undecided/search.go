@@ -199,7 +199,8 @@ func (f *Findings) test(ctx context.Context, joins bool) (err error) {
 
 // dropInvisible forgets the relevant records that came from the cache, but are not in the snapshot.
 func (f *Findings) dropInvisible(ctx context.Context, cached []*branch) error {
-	cached = slices.DeleteFunc(cached, func(b *branch) bool { return b.Record != committed.Relevant })
+	// A record that predates the snapshot is in it if its transaction was still open at the listing, because only phase two deletes it.
+	cached = slices.DeleteFunc(cached, func(b *branch) bool { return b.Record != committed.Relevant || b.Early && b.State == ext.WriterOpen })
 	if len(cached) == 0 || f.byLog {
 		return nil
 	}
