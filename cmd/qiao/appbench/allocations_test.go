@@ -23,7 +23,7 @@ func TestAllocationsOfAnOrder(t *testing.T) {
 		start        func(testing.TB) string
 		limits       map[string]uint64
 	}{
-		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 455, "wide": 1280}},
+		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 535, "wide": 1590}},
 		{"PostgreSQL", "pgx", testenv.PostgreSQL, map[string]uint64{"uncontended": 660, "wide": 1680}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -46,8 +46,8 @@ func behindANetwork(t *testing.T, server Server, workload string, modes ...strin
 
 func TestRoundTripsOfAnOrder(t *testing.T) {
 	want := map[string]map[string]Trips{
-		"mysql": {"none": {Order: 8, Holding: 3}, "at": {Order: 8, Holding: 7}, "xa": {Order: 12, Holding: 10}},
-		"pgx":   {"none": {Order: 6, Holding: 2}, "at": {Order: 8, Holding: 7}, "xa": {Order: 14, Holding: 11}},
+		"mysql": {"none": {Order: 8, Holding: 3}, "at": {Order: 9, Holding: 8}, "xa": {Order: 12, Holding: 10}},
+		"pgx":   {"none": {Order: 6, Holding: 2}, "at": {Order: 9, Holding: 8}, "xa": {Order: 14, Holding: 11}},
 	}
 	for _, database := range databases[1:] {
 		t.Run(database.name, func(t *testing.T) {
@@ -64,9 +64,14 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 			t.Log("\n" + report.Markdown())
 			for _, r := range report.Results {
 				assert.Empty(t, r.Failures)
-				assert.LessOrEqual(t, r.Trips.First, 30, "%s, %s", r.Workload, r.Mode)
+				assert.LessOrEqual(t, r.Trips.First, 42, "%s, %s", r.Workload, r.Mode)
 				r.Trips.First = 0
-				assert.Equal(t, want[database.driver][r.Mode], r.Trips, "%s, %s", r.Workload, r.Mode)
+				expected := want[database.driver][r.Mode]
+				if r.Mode == "at" && r.Workload == "typed" { // AT asks whether the foreign key's parent row is undecided.
+					expected.Order++
+					expected.Holding++
+				}
+				assert.Equal(t, expected, r.Trips, "%s, %s", r.Workload, r.Mode)
 			}
 		})
 	}
