@@ -3,6 +3,7 @@ package at_test
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -78,7 +79,8 @@ func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
 			"UPDATE rate SET fee = 100 WHERE latest() = 100",
 		}
 		if e.server() == "MariaDB" {
-			statements = append(statements, "UPDATE rate SET fee = 100 WHERE (SELECT total FROM weights) = 100")
+			statements = append(statements, "UPDATE rate SET fee = 100 WHERE (SELECT total FROM weights) = 100",
+				"UPDATE rate JOIN weights ON total = 100 SET fee = 100")
 		}
 		// begin returns the context of a global transaction, and the XID of an open writer of the change.
 		begin := func(t *testing.T) (_ context.Context, other string) {
@@ -165,6 +167,88 @@ func TestAFunctionInAWriteSeesNoRolledBackChange(t *testing.T) {
 	delete(parts, "SQLite")
 	delete(parts, "PostgreSQL")
 	testenv.Together(t, parts)
+}
+
+// A plain write reads the latest rows through its functions and views, but AT's queries for it would read the snapshot.
+func TestAWriteIgnoresAnOldSnapshot(t *testing.T) {
+	parts := partsOnEach(settings{}, parcels, func(t *testing.T, e *env) {
+		e.run("CREATE FUNCTION latest() RETURNS INT READS SQL DATA RETURN (SELECT sum(weight) FROM parcel)")
+		e.run("CREATE VIEW weights AS SELECT sum(weight) AS total FROM parcel")
+		e.run("CREATE VIEW heavy_rate AS SELECT id, fee FROM rate WHERE latest() > 150")
+		e.run("CREATE TABLE weighing (total INT PRIMARY KEY)")
+		e.run("CREATE TABLE reading (total INT)")
+		// play returns the tables after a statement. Before it, between runs on another connection.
+		play := func(ctx context.Context, isLater bool, between, statement string) (tables string, _ error) {
+			e.resetParcels()
+			e.run("DELETE FROM weighing")
+			e.run("DELETE FROM reading")
+			tx, err := e.db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			if isLater {
+				require.NoError(t, tx.QueryRow("SELECT fee FROM rate WHERE id = 1").Scan(new(int)))
+			}
+			e.run(between)
+			if _, err := tx.Exec(statement); err != nil {
+				return "", errors.Join(err, tx.Rollback())
+			}
+			require.NoError(t, tx.Commit())
+			return e.dump("SELECT * FROM rate") + e.dump("SELECT * FROM weighing") + e.dump("SELECT * FROM reading"), nil
+		}
+		const relevant, irrelevant = "INSERT INTO parcel VALUES (7, 60, 0)", "UPDATE box SET fee = fee + 1"
+		for _, statement := range []string{
+			"DELETE FROM rate WHERE (SELECT total FROM weights) > 150",
+			"DELETE FROM rate WHERE latest() < 150 ORDER BY id LIMIT 1",
+			"UPDATE rate SET fee = 77 WHERE latest() > 150",
+			"UPDATE rate r JOIN box b ON latest() > 150 SET r.fee = 77",
+			"UPDATE rate r JOIN weights w ON w.total > 150 SET r.fee = 77",
+			"UPDATE heavy_rate SET fee = 77",
+			"INSERT INTO weighing VALUES (latest())",
+			"INSERT INTO weighing VALUES ((SELECT total FROM weights))",
+			"INSERT INTO weighing SELECT latest() FROM rate",
+			"INSERT INTO weighing WITH w AS (SELECT id FROM rate) SELECT latest() FROM w",
+			"UPDATE rate SET fee = (@fee := 77) WHERE latest() > 150",
+			"INSERT INTO reading VALUES (latest())",
+			"INSERT INTO reading SELECT latest() FROM rate",
+		} {
+			for _, c := range []struct {
+				isLater bool
+				between string
+			}{{true, relevant}, {true, irrelevant}, {false, relevant}} {
+				want, err := play(t.Context(), c.isLater, c.between, statement)
+				require.NoError(t, err)
+				ctx, xid := e.global()
+				got, err := play(ctx, c.isLater, c.between, statement)
+				e.tc.release(xid)
+				if mayRefuse := c.isLater && c.between == relevant; !mayRefuse || !errors.Is(err, rm.ErrLockConflict) {
+					assert.NoError(t, err, "%s, %v", statement, c)
+					assert.Equal(t, want, got, "%s, %v", statement, c)
+				}
+			}
+		}
+	})
+	delete(parts, "SQLite")
+	delete(parts, "PostgreSQL")
+	testenv.Together(t, parts)
+}
+
+func TestAQueryThatFailsOnCommittedRowsKeepsItsError(t *testing.T) {
+	parts := partsOnEach(settings{}, parcels, func(t *testing.T, e *env) {
+		e.resetParcels()
+		writer, other := e.global()
+		defer e.tc.release(other)
+		e.exec(writer, "UPDATE parcel SET weight = weight + 1 WHERE id = 6")
+		ctx, own := e.global()
+		defer e.tc.release(own)
+		err := e.db.QueryRowContext(ctx, "SELECT sum(1 / (weight - weight)) FROM parcel").Scan(new(int))
+		require.ErrorContains(t, err, "division by zero")
+
+		tx, err := e.db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		defer func() { _ = tx.Rollback() }()
+		_, err = tx.Exec("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1 AS first_of_its_kind")
+		require.NoError(t, err, "no query of AT may precede SET TRANSACTION")
+	})
+	testenv.Together(t, map[string]func(*testing.T){"PostgreSQL": parts["PostgreSQL"]})
 }
 
 // Another transaction can both write and roll back while one statement runs. Its rows are then unknown, so the statement must run

@@ -54,7 +54,7 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 		for _, privileges := range []string{"ALL", "SELECT, INSERT, UPDATE, DELETE"} {
 			connector, w := e.countedUser(privileges)
 			// The INSERT also reads the schema of its parent table.
-			for statement, limit := range map[string]int64{"UPDATE goods SET n = " + arg + " WHERE id = 1": 14, "INSERT INTO orders VALUES (" + arg + ", 1)": 19} {
+			for statement, limit := range map[string]int64{"UPDATE goods SET n = " + arg + " WHERE id = 1": 16, "INSERT INTO orders VALUES (" + arg + ", 1)": 21} {
 				var service *env
 				transact := func() {
 					ctx, x := service.global()

@@ -41,6 +41,8 @@ type catalogue struct {
 	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
 	// EffectsOf uses.
 	bodiesQuery, allBodiesQuery string
+	// implicitQuery is the query for ReadImplicitCalls.
+	implicitQuery string
 	// routineBodiesQuery is the query for the bodies of functions and procedures that WrittenTables uses.
 	routineBodiesQuery string
 	// resolvesInOwnSchema is set if the names in a routine's body belong to the routine's schema, whoever calls it.
@@ -71,7 +73,7 @@ var catalogues = map[schema.Dialect]catalogue{
 		readFunction: readPostgresFunction, readRelation: readPostgresRelation, readOnlyRemedy: "if it only reads, declare it STABLE",
 		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, expressionsQuery: postgresExpressionsQuery,
 		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable, versionsQuery: postgresFunctionVersions,
-		routineBodiesQuery: postgresRoutineBodies, anyView: readAnyPostgresView,
+		routineBodiesQuery: postgresRoutineBodies, implicitQuery: postgresImplicitQuery, anyView: readAnyPostgresView,
 	},
 	schema.SQLite: {readTable: readSQLite, anyView: readAnySQLiteView, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }

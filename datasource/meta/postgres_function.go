@@ -149,6 +149,10 @@ func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.T
 		return nil, nil
 	}
 	rows, err := conn.Query(ctx, c.catalogue.expressionsQuery, postgresOID(t))
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	implicit, err := ReadImplicitCalls(ctx, conn, c.dialect)
 	if err != nil {
 		return nil, err
 	}
@@ -163,8 +167,12 @@ func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.T
 		if err := cmp.Or(r.err, c.follow(ctx, conn, &f, calls, nil)); err != nil {
 			return nil, err
 		}
-		if err := c.addReaders(ctx, conn, t, column, calls); err != nil {
+		readers, err := Readers(ctx, conn, c.dialect, slices.Concat(calls, implicit.In(sqlparse.Skeleton(c.dialect, 0, r.text(2)))))
+		if err != nil {
 			return nil, err
+		}
+		for _, call := range readers {
+			t.Readers = append(t.Readers, schema.Reader{Schema: call.Schema, Function: call.Name, Column: column})
 		}
 		culprit := cmp.Or(f.Writer, f.External, f.Dynamic)
 		if culprit == "" {
@@ -182,21 +190,4 @@ func (c *Cache) expressionHazards(ctx context.Context, conn Queryer, t *schema.T
 		hazards = append(hazards, h)
 	}
 	return hazards, nil
-}
-
-// addReaders adds the calls that may read tables to t.Readers.
-func (c *Cache) addReaders(ctx context.Context, conn Queryer, t *schema.Table, column string, calls []sqlparse.Call) error {
-	for _, call := range calls {
-		if call.Relation {
-			continue
-		}
-		reads, err := FunctionReads(ctx, conn, c.dialect, call)
-		if err != nil {
-			return err
-		}
-		if reads.Any() {
-			t.Readers = append(t.Readers, schema.Reader{Schema: call.Schema, Function: call.Name, Column: column})
-		}
-	}
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -67,6 +68,7 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 	if query == "" {
 		return reads, nil
 	}
+	readImplicit := sync.OnceValues(func() (ImplicitCalls, error) { return ReadImplicitCalls(ctx, conn, d) })
 	calls := []sqlparse.Call{call} // grows as the loop finds further calls
 	for i := 0; i < len(calls); i++ {
 		rows, err := conn.Query(ctx, query, calls[i].Schema, calls[i].Name)
@@ -80,7 +82,12 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 				return reads, r.err
 			}
 			relations, known := sqlparse.QueriedRelations(d, body)
+			implicit, err := readImplicit()
+			if err != nil {
+				return reads, err
+			}
 			_, inner := sqlparse.Body(d, body)
+			inner = append(inner, implicit.In(sqlparse.Skeleton(d, 0, body))...)
 			if catalogues[d].resolvesInOwnSchema {
 				qualify(relations, calls[i].Schema)
 			}
@@ -93,6 +100,23 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 		}
 	}
 	return reads, nil
+}
+
+// Readers returns those of the calls that may read tables.
+func Readers(ctx context.Context, conn Queryer, d schema.Dialect, calls []sqlparse.Call) (readers []sqlparse.Call, _ error) {
+	for _, call := range calls {
+		if call.Relation {
+			continue
+		}
+		reads, err := FunctionReads(ctx, conn, d, call)
+		if err != nil {
+			return nil, err
+		}
+		if reads.Any() {
+			readers = append(readers, call)
+		}
+	}
+	return readers, nil
 }
 
 // Access says whether a session may use the schema of a relation.

@@ -106,9 +106,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	}
 	r.findBlocks()
 	r.columnUse = src.findColumnUse(r.blocks)
-	if len(r.blocks) > 0 || len(src.calls()) > 0 {
-		r.Summary = src.withoutValues()
-	}
+	r.Summary = src.withoutValues()
 	for i := range src.tokens {
 		clause, _ := src.lockAt(i)
 		r.SkipsLocked = r.SkipsLocked || clause.Wait == SkipLocked

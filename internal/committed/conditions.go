@@ -121,7 +121,7 @@ func (p *Plan) appendFullTextSearch(c *condition, s *scope, columns []sqlparse.T
 }
 
 func (p *Plan) callsAreRepeatable(e sqlparse.Expression) bool {
-	return !slices.ContainsFunc(e.Calls(), func(call sqlparse.Call) bool {
+	return !p.callsImplicitly && !slices.ContainsFunc(e.Calls(), func(call sqlparse.Call) bool {
 		f, err := p.catalog.Function(call)
 		return err != nil || !f.Repeatable
 	})

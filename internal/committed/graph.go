@@ -187,6 +187,10 @@ func (s *scope) commonTable(item *sqlparse.FromItem) (_ sqlparse.CommonTable, in
 
 // addText adds the tables of a statement or a view to the group g, and returns the columns of its result.
 func (p *Plan) addText(t *text, g *group) (*source, error) {
+	calls, err := p.callsOf(t.tree)
+	if err != nil {
+		return nil, err
+	}
 	result, err := p.addCompound(t.tree.Root, &scope{text: t}, g)
 	if err != nil {
 		return nil, err
@@ -201,12 +205,19 @@ func (p *Plan) addText(t *text, g *group) (*source, error) {
 			return nil, err
 		}
 	}
-	for _, call := range t.tree.Whole().Calls() {
+	for _, call := range calls {
 		if err := p.addFunction(call, t.own); err != nil {
 			return nil, err
 		}
 	}
 	return result, nil
+}
+
+// callsOf returns the functions that a text may call. It must precede the addition of the text's conditions.
+func (p *Plan) callsOf(tree *sqlparse.Tree) ([]sqlparse.Call, error) {
+	implicit, err := p.catalog.Implicit(tree.Whole().Text())
+	p.callsImplicitly = p.callsImplicitly || len(implicit) > 0
+	return append(tree.Whole().Calls(), implicit...), err
 }
 
 // addFunction adds the tables that a stored function reads. own is true if the statement itself has the call.
@@ -555,7 +566,7 @@ func (p *Plan) addRelation(item *sqlparse.FromItem, in *text, g *group) (*source
 			if in.own {
 				p.views = append(p.views, viewUse{item, tree})
 			}
-			if p.mayBeCombinedInCondition(tree) {
+			if isCombined(tree) {
 				defer p.noteSnapshotReader(InCombinedView, len(p.occurrences))
 			}
 			return p.addText(&text{tree: tree, asCaller: in.asCaller && r.AsCaller, inView: in.own || in.inView}, g)
@@ -593,6 +604,10 @@ func (p *Plan) addPolicy(o *occurrence) error {
 		p.ReadsAnything = true
 		return nil
 	}
+	calls, err := p.callsOf(tree)
+	if err != nil {
+		return err
+	}
 	o.columns = slices.AppendSeq(o.columns, tree.Whole().Names())
 	policy := &text{tree: tree}
 	s := &scope{text: policy, sources: []*source{{qualifier: o.Table.Name, table: o}}}
@@ -601,7 +616,7 @@ func (p *Plan) addPolicy(o *occurrence) error {
 			return err
 		}
 	}
-	for _, call := range tree.Whole().Calls() {
+	for _, call := range calls {
 		if err := p.addFunction(call, false /* own */); err != nil {
 			return err
 		}

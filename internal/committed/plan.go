@@ -30,6 +30,8 @@ type Statement struct {
 type Catalog struct {
 	Relation func(schemaName, name string) (Relation, error)
 	Function func(call sqlparse.Call) (Function, error)
+	// Implicit returns the functions that may read tables, and that a text may call without naming them.
+	Implicit func(text string) ([]sqlparse.Call, error)
 }
 
 // RelationKind classifies a name in a FROM clause.
@@ -95,6 +97,8 @@ type Plan struct {
 	followed []sqlparse.Call
 	// callsReader is set if one of these functions may read tables.
 	callsReader bool
+	// callsImplicitly is set if a text does not name such a function, so that any of its conditions may call it.
+	callsImplicitly bool
 	// snapshotReaders is the union of all unlockedIn. It also covers functions whose tables are unknown.
 	snapshotReaders SnapshotReader
 	// inWitness is set while addWitness runs.

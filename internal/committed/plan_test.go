@@ -38,6 +38,7 @@ var catalog = Catalog{
 		return Relation{}, nil
 	},
 	Function: func(sqlparse.Call) (Function, error) { return Function{Repeatable: true}, nil },
+	Implicit: func(string) ([]sqlparse.Call, error) { return nil, nil },
 }
 
 func noOwnChanges(*schema.Table) []BranchChange { return nil }

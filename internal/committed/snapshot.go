@@ -15,7 +15,7 @@ type SnapshotReader uint8
 const (
 	// InFunction is a stored function that runs a SELECT statement, or whose result does more than fill a column.
 	InFunction SnapshotReader = 1 << iota
-	// InCombinedView is a view that the server cannot merge into the subquery of a condition.
+	// InCombinedView is a view that the server cannot merge into the statement.
 	InCombinedView
 )
 
@@ -55,10 +55,8 @@ func (p *Plan) onlyAssigns(function string) bool {
 	return uses == countName(p.Tree.Whole(), function)
 }
 
-// mayBeCombinedInCondition reports whether a view may be a case of InCombinedView.
-func (p *Plan) mayBeCombinedInCondition(view *sqlparse.Tree) bool {
+// isCombined reports whether a view may be a case of InCombinedView.
+func isCombined(view *sqlparse.Tree) bool {
 	combines := func(b *sqlparse.QueryBlock) bool { return b.Combines || b.Ranks }
-	hasSubquery := func(b *sqlparse.QueryBlock) bool { return countName(b.WhereClause, "select") > 0 }
-	isCombined := len(view.Root.Blocks) > 1 || slices.ContainsFunc(view.Root.Blocks, combines)
-	return isCombined && slices.ContainsFunc(p.Tree.Root.Blocks, hasSubquery)
+	return len(view.Root.Blocks) > 1 || slices.ContainsFunc(view.Root.Blocks, combines)
 }

@@ -156,6 +156,10 @@ func errorClass(err error) string {
 		return "duplicate key"
 	case sqlerr.SQLState(err) == "23P01":
 		return "exclusion violated"
+	case sqlerr.SQLState(err) == "22012", sqlerr.MySQLNumber(err) == 1690:
+		return "arithmetic error"
+	case sqlerr.SQLState(err) == "21000", sqlerr.MySQLNumber(err) == 1242:
+		return "too many rows"
 	case code == sqliteCheck:
 		return "check violated"
 	case code == sqliteForeignKey:

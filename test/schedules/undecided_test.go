@@ -135,7 +135,10 @@ func startCoordinator(t *testing.T) (address string) {
 // plain transactions in which B comes wholly before or wholly after A.
 func TestUndecided(t *testing.T) {
 	testenv.Integration(t)
-	files := []string{"shop", "accounts", "writes", "references", "unique", "collations", "types", "search", "counters", "sessions", "policies", "partitions"}
+	files := []string{
+		"shop", "accounts", "writes", "references", "unique", "collations", "types", "search", "counters", "sessions", "policies", "partitions",
+		"implicit",
+	}
 	all := []*server{mariaDB, mySQL, postgreSQL, sqLite}
 	if *control {
 		all = servers // plain transactions on SQLite do not write side by side

@@ -175,7 +175,11 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 // prepareCall prepares a statement for execution: it gathers the facts about its reads, orders its arguments, and looks up the
 // functions that it calls. It refuses the statement if AT cannot support its text, arguments or functions.
 func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
+	r.Parsed, err = c.withImplicitCalls(ctx, scope, r.SQL, r.Parsed)
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
+	if err != nil {
+		return call, calls, err
+	}
 	call.Facts, err = c.factsOf(ctx, scope, r.Parsed)
 	if err != nil {
 		return call, calls, err

@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/read"
@@ -21,6 +22,21 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 		return schemacheck.Calls{}, nil
 	}
 	return c.source.schemas.CheckCalls(ctx, &c.session, st, !scope.LocksOnly /* global */, c.tx != nil /* inTx */)
+}
+
+// withImplicitCalls returns the parsed form of a text, with the functions that it may call through operators, casts and the like.
+func (c *Conn) withImplicitCalls(ctx context.Context, scope Scope, text string, st *sqlparse.Statement) (*sqlparse.Statement, error) {
+	isCommand := st.Kind == sqlparse.Local && len(st.Relations) == 0 // No query may precede SET TRANSACTION.
+	if need, err := c.needOf(ctx, scope); need == read.None || st.Reads == nil || isCommand {
+		return st, err
+	}
+	implicit, err := c.source.schemas.ImplicitReaders(ctx, &c.session, c.session.Catalog(), text)
+	if len(implicit) == 0 {
+		return st, err
+	}
+	extended := *st
+	extended.Calls = slices.Concat(st.Calls, implicit)
+	return &extended, nil
 }
 
 // executeDetectingWrites runs a statement that calls stored functions which may

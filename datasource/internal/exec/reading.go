@@ -28,6 +28,8 @@ type reading struct {
 	query *answer.Query
 	// obstacle is the latest one.
 	obstacle error
+	// failedUnchanged is true if the query has met an obstacle although AT had added nothing to it.
+	failedUnchanged bool
 	// restarted is true if the previous attempt has restarted the transaction for a new snapshot.
 	restarted bool
 	skipping  skipping
@@ -53,8 +55,8 @@ func (s *statement) read(ctx context.Context, a *attempt.Attempt, r *reading) er
 		obstacle, err = s.check(ctx, a, r)
 	}
 	if obstacle != nil && err == nil {
+		err = s.outcomeOf(a, r, obstacle)
 		r.obstacle = obstacle
-		err = s.outcomeOf(a, obstacle)
 	}
 	if outcome, ok := errors.AsType[read.Outcome](err); ok {
 		postponed, _ := errors.AsType[*answer.Postponed](err)
@@ -64,11 +66,16 @@ func (s *statement) read(ctx context.Context, a *attempt.Attempt, r *reading) er
 }
 
 // outcomeOf finds the part of the attempt that an obstacle rules out.
-func (s *statement) outcomeOf(a *attempt.Attempt, obstacle error) read.Outcome {
+func (s *statement) outcomeOf(a *attempt.Attempt, r *reading, obstacle error) read.Outcome {
 	d := s.step.Reading
 	a.RefusedByCache = false // A refusal must not count as a sign of a stale schema here.
 	isStale := a.Failure(retry.Statement, obstacle).StaleTables > 0
+	failedOnRows := r.query != nil && r.query.FailedOnRows
 	switch {
+	case failedOnRows && r.history.Met&read.Failed == 0: // An undecided value may be the cause.
+		return read.Failed
+	case failedOnRows && d.Method == read.Rewrite && r.query.Found == read.TakenBack && obstacle.Error() == r.obstacle.Error():
+		return read.FailsAnyway | read.CannotRewrite
 	case d.Place == read.Spare:
 		return read.NoSpare
 	case d.Method == read.Rewrite && s.mayReload(): // A rewrite fails if a table has gained a column.
@@ -155,12 +162,13 @@ func (s *statement) check(ctx context.Context, a *attempt.Attempt, r *reading) (
 	}
 	run := func() (Result, error) { return r.query.Run(ctx, s.step) }
 	isUnchanged := !s.step.ListsRows() && s.step.Reading.Method != read.Rewrite && s.step.Reading.Place != read.Spare
-	if isUnchanged && r.history.Met&read.Unidentified != 0 {
+	if isUnchanged && r.failedUnchanged && r.history.Met&read.Unidentified != 0 {
 		s.result, err = run()
 		return nil, s.closeAfter(err)
 	}
 	obstacle, err = s.runProtectedRead(ctx, a, run)
 	if obstacle != nil || err != nil {
+		r.failedUnchanged = r.failedUnchanged || isUnchanged && obstacle != nil
 		return obstacle, err
 	}
 	if s.step.ListsRows() || r.query.Found == read.TakenBack {

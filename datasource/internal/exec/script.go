@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -55,6 +56,9 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 		if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, err)
 		}
+		// Even a query without tables may call a function implicitly. A lookup now might precede a SET TRANSACTION.
+		need, _ := c.needOf(ctx, scope) // factsOf has reported its error.
+		protected = protected || need != read.None && st.Kind == sqlparse.Read && meta.CallsImplicitly(c.dialect.ID())
 		protected = protected || facts.Need != read.None || plan.Protected(st) || st.Savepoint.Verb != 0
 		script = append(script, Request{SQL: text, Query: r.Query, Parsed: st})
 		whole.Calls = append(whole.Calls, st.Calls...)

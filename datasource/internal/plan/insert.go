@@ -128,7 +128,7 @@ func keyExpressions(t Target) (all []Position) {
 	columns := t.InsertColumns()
 	for i, row := range t.Statement.Rows {
 		for j, v := range row[:min(len(row), len(columns))] {
-			if v.Expr.SQL != "" && t.findsRowsBy(columns[j]) {
+			if v.Expr.SQL != "" && t.FindsRowsBy(columns[j]) {
 				all = append(all, Position{Row: i, Column: j})
 			}
 		}
@@ -136,8 +136,8 @@ func keyExpressions(t Target) (all []Position) {
 	return all
 }
 
-// findsRowsBy reports whether AT needs the value of a column in order to find the rows of an INSERT.
-func (t Target) findsRowsBy(column string) bool {
+// FindsRowsBy reports whether AT needs the value of a column in order to find the rows of an INSERT.
+func (t Target) FindsRowsBy(column string) bool {
 	if t.keyless() || t.Table.IsKey(column) {
 		return true
 	}

@@ -120,18 +120,15 @@ func newDependency(s *strategy.Step, on aspect, t plan.Target, names []plan.Conf
 // of range, and an error raised by a trigger.
 func dependsOnRows(d dialect.Dialect, err error) bool {
 	const (
-		outOfRange = 1690 // MySQL's error number
-		signal     = "45" // the SQLSTATE class of MySQL's SIGNAL
-		raise      = "P0" // the SQLSTATE class of PostgreSQL's RAISE
+		tooManyRows, signal, outOfRange = 1242, 1644, 1690 // MySQL's error numbers
+		cardinality, raise              = "21", "P0"       // PostgreSQL's classes of SQLSTATEs
 	)
 	if err == nil || plan.IsRefusal(err) {
 		return false
 	}
-	state := sqlerr.SQLState(err)
-	if d.Classify(err).Is(dialect.Constraint) || sqlerr.BadValue(err) || sqlerr.MySQLNumber(err) == outOfRange {
-		return true
-	}
-	return strings.HasPrefix(state, signal) || strings.HasPrefix(state, raise)
+	state, number := sqlerr.SQLState(err), sqlerr.MySQLNumber(err)
+	return d.Classify(err).Is(dialect.Constraint) || sqlerr.BadValue(err) || number == tooManyRows || number == signal || number == outOfRange ||
+		strings.HasPrefix(state, cardinality) || strings.HasPrefix(state, raise)
 }
 
 // unchangedRowDependencies returns the dependency of a successful statement on the target table t. found is the number

@@ -80,7 +80,7 @@ func namesRowsOfOneTable(s *strategy.Step, selections []*strategy.Selection) boo
 // mayReadUnnamed reports whether the definition of a statement's only table may make it read further tables.
 func mayReadUnnamed(s *strategy.Step) bool {
 	t := s.Targets[0]
-	if t.View != nil || len(t.Table.Readers) > 0 && plan.Writes(s.Statement) {
+	if t.View != nil || len(t.Table.Readers) > 0 && (plan.Writes(s.Statement) || t.Table.Visible != "") {
 		return true
 	}
 	if t.Table.Visible == "" {
@@ -112,6 +112,8 @@ func (a *Checker) GuardAhead(ctx context.Context, s *strategy.Step, selections [
 	if err != nil {
 		return err
 	}
+	s.ReadsIndirectly = g.conditions != nil && plan.Writes(s.Statement) &&
+		(g.conditions.Plan.CallsReader() || a.conn.Caps.ViewsUseSnapshot && g.conditions.Plan.Has(committed.InCombinedView))
 	g.isRisky = s.Facts.Shape == read.InWrite && s.Statement.Reads.SkipsLocked
 	if g.conditions != nil && s.Facts.Shape == read.Effectful {
 		g.scanned, g.scannedAt = scannedTables(s, g.conditions), 1

@@ -33,6 +33,8 @@ type Query struct {
 	Exposed error
 	// Found says whether the last run has met writers of its tables, and has taken their changes back.
 	Found read.Changes
+	// FailedOnRows is true if other rows might have avoided the error of the last run.
+	FailedOnRows bool
 
 	// The following fields belong to the current attempt.
 
@@ -110,6 +112,7 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (session.Result, e
 	if err == nil {
 		err = q.prove(ctx, r)
 	}
+	q.FailedOnRows = dependsOnRows(q.conn.Dialect, err)
 	if outcome, ok := err.(read.Outcome); ok && outcome&read.Busy != 0 && q.attempts > read.MaxDirtyRuns {
 		err = cmp.Or(q.awaitRollbacks(ctx, r), err)
 	}
@@ -152,7 +155,8 @@ func (q *Query) plan(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if q.namesAllRows() && step.Reading.Method != read.Rewrite && (step.Reading.Place == read.InPlace || len(step.Journal.Changes()) == 0) {
+	looksAhead := step.Reading.Method == read.Rewrite || step.Reading.SettlesAhead
+	if q.namesAllRows() && !looksAhead && (step.Reading.Place == read.InPlace || len(step.Journal.Changes()) == 0) {
 		return nil
 	}
 

@@ -62,6 +62,11 @@ func (q *Query) lookAhead(ctx context.Context, r *queryRun) (_ session.Rewrite, 
 	if r.found.Spoiled && view.Access == undecided.SameRows {
 		return nil, read.Busy
 	}
+	if d.SettlesAhead {
+		if err := q.settleChanges(ctx, r); err != nil {
+			return nil, err
+		}
+	}
 	rewrite, err := q.rewriter(new(undecided.Findings), own)
 	if errors.Is(err, committed.ErrCannotRewrite) {
 		return nil, read.NoSpare

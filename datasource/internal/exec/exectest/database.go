@@ -48,6 +48,9 @@ func (r response) LastInsertId() (int64, error) { return r.id, nil }
 
 // send prints a statement that arrives on the named connection, and returns the script's response.
 func (s *story) send(ctx context.Context, connection, query string, args []any) (r response, err error) {
+	if strings.Contains(query, "pg_catalog.pg_operator") { // The stories have no functions behind operators.
+		return r, nil
+	}
 	if isCatalogQuery(query) {
 		r.rows, err = s.catalog.Query(ctx, query, args...)
 		return r, err

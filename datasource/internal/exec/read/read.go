@@ -112,7 +112,7 @@ const (
 )
 
 // Outcome is a set of reasons why an attempt has not settled its statement. It is an error, so that it can end the attempt.
-type Outcome uint16
+type Outcome uint32
 
 const (
 	// Dirty means that the query's own rows may have had a value that was rolled back, or a part of a transaction.
@@ -146,6 +146,10 @@ const (
 	StaleSchema
 	// Held means that a rewritten run has waited for a row that it returns, and must now read that row's latest value.
 	Held
+	// Failed means that the query has failed in a way that depends on its rows, as by a division by zero.
+	Failed
+	// FailsAnyway means that a rewritten run has failed in the same way, so that no undecided change is the cause.
+	FailsAnyway
 )
 
 func (Outcome) Error() string { return "the query must run again" }
@@ -257,6 +261,8 @@ type Decision struct {
 	AvoidsCounters bool
 	// MayRewrite is set if a later attempt can use Rewrite, so that a failed wait need not fail the query.
 	MayRewrite bool
+	// SettlesAhead is set if the changes that matter must be decided before the query runs, because it may fail on them.
+	SettlesAhead bool
 	// Anticipated is set if the method is Rewrite only because of History.Expected.
 	Anticipated bool
 	Refusal     Refusal
@@ -357,6 +363,7 @@ func chooseLocks(f Facts) Rows {
 // chooseCheck chooses the method and the rows for a plain query that does not lock its rows in the database.
 func chooseCheck(f Facts, h History, identified bool) Decision {
 	d := Decision{Method: Check, Rows: Remember, MayRewrite: f.Need != Repeatable && !h.has(CannotRewrite)}
+	d.SettlesAhead = h.has(Failed) && !h.has(FailsAnyway)
 	switch {
 	case !identified || h.has(CannotList):
 		d.Rows = Unlisted
@@ -368,7 +375,7 @@ func chooseCheck(f Facts, h History, identified bool) Decision {
 	switch {
 	case d.MayRewrite && (waitingIsFutile || h.has(Undecided|Long)):
 		d.Method = Rewrite
-	case f.Coordinator != ListsWriters || h.has(Long):
+	case f.Coordinator != ListsWriters || h.has(Long), d.SettlesAhead:
 		d.Method = CheckAhead
 	}
 	return d

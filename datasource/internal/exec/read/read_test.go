@@ -23,7 +23,7 @@ func eachDecision(t *testing.T, check func(Facts, History, Decision) bool) {
 			if d := Decide(f, h); !check(f, h, d) {
 				t.Fatalf("%+v after %+v gives %+v", f, h, d)
 			}
-			h = h.After(1 << random.IntN(16))
+			h = h.After(1 << random.IntN(18))
 		}
 	}
 }

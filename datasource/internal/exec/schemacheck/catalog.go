@@ -77,6 +77,9 @@ func (c *Checker) Catalog(ctx context.Context) committed.Catalog {
 	return committed.Catalog{
 		Relation: func(schemaName, name string) (committed.Relation, error) { return r.relation(ctx, schemaName, name) },
 		Function: func(call sqlparse.Call) (committed.Function, error) { return r.function(ctx, call) },
+		Implicit: func(text string) ([]sqlparse.Call, error) {
+			return c.cache.ImplicitReaders(ctx, c.session, r.conn, text)
+		},
 	}
 }
 

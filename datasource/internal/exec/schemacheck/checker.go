@@ -22,6 +22,7 @@ import (
 // Cache holds the state that all Checkers of one data source share. The zero value is ready to use.
 type Cache struct {
 	functions functionCache
+	implicit  implicitCache
 	relations relationCache
 	reads     readChecks
 }
@@ -30,6 +31,7 @@ type Cache struct {
 func (c *Cache) Forget(d dialect.Dialect) {
 	d.Tables().Clear()
 	c.functions.clear()
+	c.implicit.clear()
 	c.relations.clear()
 }
 

@@ -70,6 +70,7 @@ func (f *functionCache) put(key functionKey, function cachedFunction) {
 func (c *Cache) NoteError(err error) {
 	if sqlerr.NoFunction(err) || sqlerr.NoTable(err) {
 		c.functions.clear()
+		c.implicit.clear()
 		c.relations.clear()
 	}
 }

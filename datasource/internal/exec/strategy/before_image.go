@@ -36,6 +36,9 @@ type beforeImage struct {
 // change. It refuses the statement if these rows show that it could not be undone.
 func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err error) {
 	b.Target = t
+	if err := verifyChosenRows(ctx, s, t); err != nil {
+		return b, err
+	}
 	t, b.rows, err = lockBefore(ctx, s, t)
 	if err != nil {
 		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))

@@ -71,7 +71,7 @@ func readSelectedRows(ctx context.Context, s *Step, t plan.Target) ([][]any, err
 			return nil, err
 		}
 	}
-	query, err := s.selectedQuery()
+	query, err := s.selectedQuery(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -92,10 +92,34 @@ func readSelectedRows(ctx context.Context, s *Step, t plan.Target) ([][]any, err
 
 // selectedQuery returns the query of an INSERT … SELECT as a separate statement. It adds an explicit LIMIT where
 // necessary, so that a session's default limit cannot cut the result short.
-func (s *Step) selectedQuery() (query dialect.Statement, err error) {
+func (s *Step) selectedQuery(ctx context.Context) (query dialect.Statement, err error) {
 	query = s.Build().Clause("", s.Targets[0].Statement.Selected.Query).Statement
 	query.SQL, err = sqlparse.WithLimit(s.dialect.ID(), s.Session.QuoteMode(), query.SQL, s.dialect.NoLimit())
-	return query, err
+	if err != nil {
+		return query, err
+	}
+	return query, verifySelectedRows(ctx, s, query)
+}
+
+// evaluate returns the values that expressions would have in the statement.
+func evaluate(ctx context.Context, s *Step, expressions []sqlparse.Expr) (_ []any, err error) {
+	if s.mayReadSnapshot(ctx) {
+		expressions, err = evaluateAsWrite(ctx, s, expressions)
+		if err != nil {
+			return nil, err
+		}
+	}
+	query, separator := s.Build(), "SELECT "
+	for _, e := range expressions {
+		query.Clause(separator, sqlparse.Expr{SQL: s.keyFinder().Evaluate(e.SQL), Params: e.Params})
+		separator = ", "
+	}
+	// The query has no table, so FOR UPDATE locks nothing. It only stops proxies from sending the query to a replica.
+	rows, err := s.Session.Query(ctx, query.SQL+s.dialect.ForUpdate(dialect.LockRow, ""), query.Args...)
+	if err != nil {
+		return nil, err
+	}
+	return rows[0], nil
 }
 
 // evaluateExpressions has the database compute the plan's Expressions, such as UUID() in a key column. It returns the rows of the
@@ -104,16 +128,11 @@ func evaluateExpressions(ctx context.Context, s *Step, t plan.Target) ([][]sqlpa
 	st := t.Statement
 	var values []any
 	for chunk := range slices.Chunk(s.Expressions, ExpressionsPerQuery) {
-		query := s.Build()
-		separator := "SELECT "
+		var expressions []sqlparse.Expr
 		for _, p := range chunk {
-			e := st.Rows[p.Row][p.Column].Expr
-			query.Clause(separator, sqlparse.Expr{SQL: s.keyFinder().Evaluate(e.SQL), Params: e.Params})
-			separator = ", "
+			expressions = append(expressions, st.Rows[p.Row][p.Column].Expr)
 		}
-		// The query has no table, so FOR UPDATE locks nothing. It only stops proxies from sending the query to a
-		// replica.
-		answer, err := s.Session.Query(ctx, query.SQL+s.dialect.ForUpdate(dialect.LockRow, ""), query.Args...)
+		row, err := evaluate(ctx, s, expressions)
 		if s.dialect.Classify(err).Is(dialect.StatementOnly) {
 			// An expression that refers to other columns cannot be computed alone. Return the rows unchanged, and let
 			// the planner decide.
@@ -122,7 +141,7 @@ func evaluateExpressions(ctx context.Context, s *Step, t plan.Target) ([][]sqlpa
 		if err != nil {
 			return nil, fmt.Errorf("compute the values for table %s: %w", t.Table.Name, err)
 		}
-		values = append(values, answer[0]...)
+		values = append(values, row...)
 	}
 
 	// Put the computed values into both the rows and the text.
@@ -157,7 +176,7 @@ func evaluateExpressions(ctx context.Context, s *Step, t plan.Target) ([][]sqlpa
 // with the resulting rows in place of the original statement.
 func selectValues(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
-	query, err := s.selectedQuery()
+	query, err := s.selectedQuery(ctx)
 	if err != nil {
 		return session.Result{}, err
 	}

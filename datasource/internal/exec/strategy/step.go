@@ -59,6 +59,8 @@ type Step struct {
 	// Met holds the existing rows that the statement names by a unique key, as far as the strategy has read them.
 	// Package answer uses their keys.
 	Met image.Image
+	// ReadsIndirectly is set by package answer if a function or a view of a write may read InnoDB's snapshot in a SELECT.
+	ReadsIndirectly bool
 	// Selections lists the statement's SELECTs. It is set by LockReads.
 	Selections []*Selection
 	// Unlocked is true if this Step belongs to a Selection that takes no locks in the database.
