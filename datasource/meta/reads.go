@@ -102,7 +102,7 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 	return reads, nil
 }
 
-// Readers returns those of the calls that may read tables.
+// Readers returns the called functions that may read tables.
 func Readers(ctx context.Context, conn Queryer, d schema.Dialect, calls []sqlparse.Call) (readers []sqlparse.Call, _ error) {
 	for _, call := range calls {
 		if call.Relation {

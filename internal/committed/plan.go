@@ -97,7 +97,7 @@ type Plan struct {
 	followed []sqlparse.Call
 	// callsReader is set if one of these functions may read tables.
 	callsReader bool
-	// callsImplicitly is set if a text does not name such a function, so that any of its conditions may call it.
+	// callsImplicitly is set if Catalog.Implicit has returned a function. Any condition may then call it.
 	callsImplicitly bool
 	// snapshotReaders is the union of all unlockedIn. It also covers functions whose tables are unknown.
 	snapshotReaders SnapshotReader

@@ -16,7 +16,7 @@ import (
 
 // Under InnoDB's REPEATABLE READ, the functions and views of a write lock their tables and read the latest rows. In a SELECT they
 // read the snapshot, even with FOR UPDATE. That matters where a query of AT chooses the rows or the values of a write. SET reads
-// as a write does, so this file uses it to verify such a query.
+// as a write does, so this file uses it to verify AT's queries.
 
 const remedySnapshot = "make it the first statement of a local transaction, or use READ COMMITTED"
 
@@ -54,8 +54,8 @@ func verifySelectedRows(ctx context.Context, s *Step, query dialect.Statement) e
 	return verifyLatest(ctx, s, query, used)
 }
 
-// verifyLatest checks that a locking query returns what it would return inside a write. used says for each column whether it
-// matters. The result stays true, because the check locks all rows that the query reads.
+// verifyLatest checks that a locking query returns what it would return inside a write. used marks the columns to
+// compare. The result stays true, because the check locks all rows that the query reads.
 func verifyLatest(ctx context.Context, s *Step, query dialect.Statement, used []bool) error {
 	const misplacedOption, duplicateColumn = 1234, 1060 // MySQL's error numbers
 	refuse := func(part string) error {
